@@ -85,6 +85,9 @@ struct Known {
     read_from: Option<Vec<Option<Version>>>,
 }
 
+/// The sandbox could not be asked, or has not replied in time.
+struct NoReply;
+
 /// The details of the containers that have an open file, by root and ID.
 pub(super) struct Descriptions {
     sandbox: Arc<dyn Sandbox>,
@@ -122,7 +125,12 @@ impl Descriptions {
         Some(Container { id, details })
     }
 
-    /// Reads the details from the first of the files `sources` that has them, unless none of these has changed.
+    /// Reads and caches the details that [`Descriptions::of`] would return.
+    pub(super) fn prefetch(&mut self, places: &[LogRoot], index: usize, path: &[u8]) {
+        self.of(places, index, path);
+    }
+
+    /// Reads the details again if one of the files `sources` has changed.
     fn refresh(&mut self, known: &mut Known, root: &Root, sources: &[Vec<u8>], id: &str) {
         let version = |meta: Metadata| (FileLocation::of(&meta), meta.len(), modified_ns(&meta));
         let versions = Some(sources.iter().map(|path| root.stat_beneath(path).ok().flatten().map(version)).collect());
@@ -130,20 +138,11 @@ impl Descriptions {
             return;
         }
 
-        let refuse_hard_links = true;
-        let mut found = None;
-        for (file, _) in sources.iter().filter_map(|path| root.open_file(path, refuse_hard_links).ok().flatten()) {
-            let pipe = file.descriptor().and_then(|file| self.sandbox.describe_container(file, id));
-            let Some(reply) = pipe.ok().and_then(|pipe| read_reply(&pipe)) else {
-                tracing::warn!(id, "the parser sandbox has not returned the details of a container; retrying later");
-                self.paused_until = Some(Instant::now() + PAUSE_AFTER_TIMEOUT);
-                return;
-            };
-            found = String::from_utf8(reply).ok().filter(|text| (1..=REPLY_BYTES_MAX).contains(&text.len()));
-            if found.is_some() {
-                break;
-            }
-        }
+        let Ok(found) = self.ask_sandbox(root, sources, id) else {
+            tracing::warn!(id, "the parser sandbox has not returned the details of a container; retrying later");
+            self.paused_until = Some(Instant::now() + PAUSE_AFTER_TIMEOUT);
+            return;
+        };
 
         // Only a failure of the first attempt is reported.
         if found.is_none() && known.read_from.is_none() {
@@ -156,6 +155,23 @@ impl Descriptions {
             known.details = details;
         }
         known.read_from = versions;
+    }
+
+    /// Returns the details from the first of the files `sources` that has them.
+    fn ask_sandbox(&self, root: &Root, sources: &[Vec<u8>], id: &str) -> Result<Option<String>, NoReply> {
+        let refuse_hard_links = true;
+        for path in sources {
+            let Ok(Some((file, _))) = root.open_file(path, refuse_hard_links) else { continue };
+            let descriptor = file.descriptor().map_err(|_| NoReply)?;
+            let pipe = self.sandbox.describe_container(descriptor, id).map_err(|_| NoReply)?;
+            let reply = read_reply(&pipe).ok_or(NoReply)?;
+            if let Ok(details) = String::from_utf8(reply)
+                && (1..=REPLY_BYTES_MAX).contains(&details.len())
+            {
+                return Ok(Some(details));
+            }
+        }
+        Ok(None)
     }
 
     /// Forgets the containers to which none of these pairs of a root and a path belongs.

@@ -2,6 +2,8 @@
 //!
 //! A scan opens only directories, and treats names as bytes. Names that match no pattern use no memory and do not count
 //! towards a limit.
+//!
+//! `places` are the configured roots. A [`Name`] is an index into them with a path below that root.
 
 use super::found::{FOUND_MAX, ScanResult};
 use super::glob::Levels;
@@ -20,7 +22,9 @@ pub(super) fn scan(places: &[LogRoot]) -> ScanResult {
     for (index, place) in places.iter().enumerate() {
         match &place.root {
             Some(root) if place.is_docker_or_podman() => containers::scan(&mut scanned, places, index, root),
-            Some(root) if !place.is_link_root() => walk(&mut scanned, places, index, root),
+            Some(root) if !place.is_link_root() => {
+                Walk { scanned: &mut scanned, places, index, root, pending: Vec::new() }.run();
+            }
             None if place.is_hung => scanned.refused.push(((index, Vec::new()), Refusal::Hung)),
             _ => {}
         }
@@ -28,69 +32,112 @@ pub(super) fn scan(places: &[LogRoot]) -> ScanResult {
     scanned
 }
 
-/// Adds the wanted files and directories below `places[index]` to the scan. `root` is its open directory.
-fn walk(scanned: &mut ScanResult, places: &[LogRoot], index: usize, root: &Root) {
-    let place = &places[index];
-    // The directories that remain to be listed. The empty path is the root itself.
-    let mut dirs: Vec<Vec<u8>> = vec![Vec::new()];
-    let mut attempts = 1;
-    while let Some(dir) = dirs.pop() {
-        let listing = Listing::new(place, &dir);
-        if listing.depth > DEPTH_MAX {
-            scanned.refused.push(((index, dir.clone()), Refusal::TooDeep));
-            continue;
-        }
+/// Adds the wanted files and directories below `places[index]` to a scan.
+struct Walk<'a> {
+    scanned: &'a mut ScanResult,
+    places: &'a [LogRoot],
+    index: usize,
+    /// The open directory of `places[index]`.
+    root: &'a Root,
+    /// The directories that remain to be listed.
+    pending: Vec<Vec<u8>>,
+}
 
-        let mut over_limit = 0;
+/// The outcome of listing one directory, apart from the files and directories that were found.
+struct Listed {
+    result: Result<(), Refusal>,
+    /// See [`hash_of_names`].
+    names_hash: u64,
+    /// The number of wanted names that exceeded [`FOUND_MAX`].
+    over_limit: usize,
+    /// Whether the file system did not respond for one of the files.
+    is_hung: bool,
+}
+
+impl Walk<'_> {
+    fn run(mut self) {
+        let place = &self.places[self.index];
+        // The empty path is the root itself.
+        self.pending.push(Vec::new());
+        while let Some(dir) = self.pending.pop() {
+            let listing = Listing::new(place, &dir);
+            if listing.depth > DEPTH_MAX {
+                self.refuse(&dir, Refusal::TooDeep);
+                continue;
+            }
+
+            let is_container = place.is_pods() && listing.depth == POD_DEPTH;
+            let listed = if is_container { self.list_until_stable(&dir, &listing) } else { self.list(&dir, &listing) };
+            self.report(dir, &listed);
+        }
+    }
+
+    /// Lists a container's directory again if its names have changed meanwhile. A rotation between listing and `stat`
+    /// hides a file, and the later files would be read before it.
+    fn list_until_stable(&mut self, dir: &[u8], listing: &Listing<'_>) -> Listed {
+        let files_before = self.scanned.files.len();
+        let refused_before = self.scanned.refused.len();
+        let watched_before = self.scanned.watched.len();
+        for _ in 1..LISTINGS_MAX {
+            let listed = self.list(dir, listing);
+            if listed.names_hash == hash_of_names(self.root, dir) {
+                return listed;
+            }
+            self.scanned.files.truncate(files_before);
+            self.scanned.refused.truncate(refused_before);
+            self.scanned.watched.truncate(watched_before);
+        }
+        self.list(dir, listing)
+    }
+
+    /// Adds the wanted files of a directory to the scan, and its wanted directories to `pending`.
+    fn list(&mut self, dir: &[u8], listing: &Listing<'_>) -> Listed {
         let mut names_hash = 0;
+        let mut over_limit = 0;
         let mut is_hung = false;
-        let files_before = scanned.files.len();
-        let refused_before = scanned.refused.len();
-        let watched_before = scanned.watched.len();
-        let listed = root.list(&dir, |name, entry| {
+        let root = self.root;
+        let result = root.list(dir, |name, entry| {
             names_hash ^= xxh3_64(name);
             let wanted = listing.wants(name);
             if wanted.directory && entry != EntryType::Other {
-                if scanned.watched.len() + dirs.len() + scanned.refused.len() < FOUND_MAX {
-                    dirs.push(join(&dir, name))
+                if self.scanned.watched.len() + self.pending.len() + self.scanned.refused.len() < FOUND_MAX {
+                    self.pending.push(join(dir, name));
                 } else {
                     over_limit += 1;
                 }
             }
-            if wanted.file && scanned.files.len() + scanned.refused.len() >= FOUND_MAX {
-                over_limit += 1;
-            } else if wanted.file {
-                is_hung |= add_file(scanned, places, (index, join(&dir, name))).is_err();
+            if wanted.file {
+                if self.scanned.files.len() + self.scanned.refused.len() < FOUND_MAX {
+                    let added = add_file(self.scanned, self.places, (self.index, join(dir, name)));
+                    is_hung |= added.is_err();
+                } else {
+                    over_limit += 1;
+                }
             }
         });
+        Listed { result, names_hash, over_limit, is_hung }
+    }
 
-        let is_container = place.is_pods() && listing.depth == POD_DEPTH;
-        if is_container && attempts < LISTINGS_MAX && names_hash != hash_of_names(root, &dir) {
-            // A rotation between listing and `stat` hides a file, and the later files would be read before it. List
-            // again.
-            scanned.files.truncate(files_before);
-            scanned.refused.truncate(refused_before);
-            scanned.watched.truncate(watched_before);
-            dirs.push(dir);
-            attempts += 1;
-            continue;
+    /// Adds the problems of a directory to the scan, and has it watched if it could be listed.
+    fn report(&mut self, dir: Vec<u8>, listed: &Listed) {
+        if listed.over_limit > 0 {
+            self.refuse(&dir, Refusal::TooMany(listed.over_limit));
         }
-        attempts = 1;
-
-        if over_limit > 0 {
-            scanned.refused.push(((index, dir.clone()), Refusal::TooMany(over_limit)));
+        if listed.is_hung {
+            self.refuse(&dir, Refusal::Hung);
         }
-        if is_hung {
-            scanned.refused.push(((index, dir.clone()), Refusal::Hung));
-        }
-        match listed {
-            Ok(()) => scanned.watched.push((index, dir)),
+        match listed.result {
+            Ok(()) => self.scanned.watched.push((self.index, dir)),
             // A directory that disappeared during the scan is not counted as refused.
             Err(Refusal::Other) => {}
             // `**` passes over symlinks, most of which do not lead to a directory.
-            Err(Refusal::Link) if place.patterns().iter().any(Levels::is_recursive) => {}
-            Err(refusal) => scanned.refused.push(((index, dir), refusal)),
+            Err(Refusal::Link) if self.places[self.index].patterns().iter().any(Levels::is_recursive) => {}
+            Err(refusal) => self.refuse(&dir, refusal),
         }
+    }
+
+    fn refuse(&mut self, dir: &[u8], why: Refusal) {
+        self.scanned.refused.push(((self.index, dir.to_vec()), why));
     }
 }
 

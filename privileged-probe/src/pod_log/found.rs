@@ -18,9 +18,9 @@ pub(super) struct FoundFile {
     /// How often Docker has rotated the file. It is 0 for all other files.
     pub(super) rotations: u32,
     pub(super) location: FileLocation,
-    pub(super) size: u64,
+    pub(super) len: u64,
     /// The modification time in Unix nanoseconds.
-    pub(super) changed: i128,
+    pub(super) modified: i128,
 }
 
 impl FoundFile {

@@ -42,6 +42,9 @@ pub(super) struct Levels {
 }
 
 /// The set of levels that the next name of a path may match. The bit after the last level marks a complete match.
+///
+/// For `app/**/*.log`, the set begins as {0}. It is {1, 2} after `app` and after `app/old`, because `**` may match the
+/// next name or nothing. After `app/old/a.log` it is {1, 2, 3}, which is a match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct LevelSet(u64);
 
@@ -265,41 +268,38 @@ fn matches_unless_hidden(pattern: &[u8], name: &[u8]) -> bool {
 
 /// Returns whether a name matches a pattern. The time is at most proportional to the product of both lengths.
 fn matches_name(pattern: &[u8], name: &[u8]) -> bool {
-    let mut p = 0;
-    let mut n = 0;
+    let mut pattern_at = 0;
+    let mut name_at = 0;
     // The backtracking point: the pattern index after the last star, and the name index at which matching resumed.
     let mut star: Option<(usize, usize)> = None;
-    while n < name.len() {
-        // The pattern index after the element that matches `name[n]`, or `None` at a mismatch.
-        let matched = match pattern.get(p) {
-            Some(b'*') => {
-                star = Some((p + 1, n));
-                p += 1;
-                continue;
-            }
-            Some(b'?') => Some(p + 1),
-            Some(b'[') => match match_set(&pattern[p..], name[n]) {
-                Some((len, hit)) => hit.then_some(p + len),
-                None => (name[n] == b'[').then_some(p + 1),
-            },
-            Some(&c) => (c == name[n]).then_some(p + 1),
-            None => None,
-        };
-        match (matched, star) {
-            (Some(next), _) => {
-                p = next;
-                n += 1;
-            }
+    while name_at < name.len() {
+        if pattern.get(pattern_at) == Some(&b'*') {
+            pattern_at += 1;
+            star = Some((pattern_at, name_at));
+        } else if let Some(len) = match_element(&pattern[pattern_at..], name[name_at]) {
+            pattern_at += len;
+            name_at += 1;
+        } else if let Some((after_star, resumed_at)) = star {
             // Let the last star match one more character, and retry from there.
-            (None, Some((after_star, at))) => {
-                p = after_star;
-                n = at + 1;
-                star = Some((after_star, at + 1));
-            }
-            (None, None) => return false,
+            pattern_at = after_star;
+            name_at = resumed_at + 1;
+            star = Some((pattern_at, name_at));
+        } else {
+            return false;
         }
     }
-    pattern[p..].iter().all(|&c| c == b'*')
+    pattern[pattern_at..].iter().all(|&c| c == b'*')
+}
+
+/// Returns the length of the set, `?` or ordinary character at the start of `pattern`, if it matches `byte`.
+fn match_element(pattern: &[u8], byte: u8) -> Option<usize> {
+    let first = *pattern.first()?;
+    if first == b'['
+        && let Some((len, is_match)) = match_set(pattern, byte)
+    {
+        return is_match.then_some(len);
+    }
+    if first == b'?' || first == byte { Some(1) } else { None }
 }
 
 /// Returns the length of the set at the start of `pattern` and whether it matches `c`, or `None` if the bracket is not

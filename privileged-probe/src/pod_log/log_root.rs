@@ -231,8 +231,8 @@ impl LogRoot {
                         target: target.map(|target| (index, target)),
                         rotations: 0,
                         location: FileLocation::of(&meta),
-                        size: meta.len(),
-                        changed: modified_ns(&meta),
+                        len: meta.len(),
+                        modified: modified_ns(&meta),
                     }));
                 }
             }

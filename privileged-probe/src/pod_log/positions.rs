@@ -10,6 +10,7 @@
 //!
 //! The gateway recognises bytes by their ID, *generation* and offset, so a file gets a new generation when its offsets
 //! may hold other bytes than before. The *tail* at an offset is a hash of the bytes just before it.
+//! A position is stored under a *key*, which is a hash of what identifies its file. A *set* is a named group of files.
 
 use super::found::FOUND_MAX;
 use super::identity::Id;
@@ -205,9 +206,15 @@ impl Positions {
         };
 
         positions.gzip_since = stored.gzip_since.unwrap_or_else(|| fs::metadata(&path).map_or(0, |meta| meta.mtime()));
-        positions.sets = stored.sets;
-        positions.in_doubt = stored.in_doubt;
-        positions.first_sizes = stored.first_sizes.into_iter().collect();
+        positions.restore(stored, now);
+        (positions, None)
+    }
+
+    /// Adopts the stored state, except the positions that were last seen more than [`RETENTION_S`] ago.
+    fn restore(&mut self, stored: Stored, now: u64) {
+        self.sets = stored.sets;
+        self.in_doubt = stored.in_doubt;
+        self.first_sizes = stored.first_sizes.into_iter().collect();
 
         let mut contents = stored.contents.into_iter();
         let mut flushes: HashMap<Id, Vec<u64>> = stored.flushes.into_iter().collect();
@@ -235,13 +242,13 @@ impl Positions {
                 flushes,
             };
             if seen.saturating_add(RETENTION_S) >= now {
-                positions.entries.insert(key, position);
+                self.entries.insert(key, position);
             }
         }
-        positions.rebuild_by_content();
-        (positions, None)
+        self.rebuild_by_content();
     }
 
+    /// Returns the position or the tombstone under a key.
     pub(super) fn get(&self, key: &Id) -> Option<&FilePosition> {
         self.entries.get(key)
     }
@@ -366,6 +373,15 @@ impl Positions {
 
     /// Saves the positions; returns once they are synced.
     pub(super) fn save(&mut self) -> io::Result<()> {
+        write(&self.dir, &self.to_stored())?;
+        self.unsaved = Unsaved::Nothing;
+        if let Some(sent_tails) = &mut self.sent_tails {
+            sent_tails.clear();
+        }
+        Ok(())
+    }
+
+    fn to_stored(&self) -> Stored {
         let rows = self.entries.iter().map(|(key, p)| {
             let id = (p.id != *key).then_some(p.id);
             let is_flushed = p.flushes.last() == Some(&p.highest_read);
@@ -375,7 +391,8 @@ impl Positions {
         let (entries, contents) = rows.unzip();
         let flushed = self.entries.iter().filter(|(_, p)| !p.flushes.is_empty());
         let flushes = flushed.map(|(key, p)| (*key, p.flushes.clone())).collect();
-        let stored = Stored {
+
+        Stored {
             version: VERSION,
             entries,
             contents,
@@ -384,21 +401,7 @@ impl Positions {
             sets: self.sets.clone(),
             in_doubt: self.in_doubt.iter().copied().filter(|key| self.current(key).is_some()).collect(),
             first_sizes: self.first_sizes.iter().map(|(id, size)| (*id, *size)).collect(),
-        };
-        let mut bytes = rmp_serde::to_vec_named(&stored).map_err(io::Error::other)?;
-        bytes.extend_from_slice(&crc32c::crc32c(&bytes).to_le_bytes());
-        let temporary = self.dir.join("positions.new");
-        // The names of pods and files must not be readable by other users.
-        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-        file.write_all(&bytes)?;
-        file.sync_all()?;
-        fs::rename(&temporary, self.dir.join(NAME))?;
-        File::open(&self.dir)?.sync_all()?;
-        self.unsaved = Unsaved::Nothing;
-        if let Some(sent_tails) = &mut self.sent_tails {
-            sent_tails.clear();
         }
-        Ok(())
     }
 
     /// Saves the positions, and records that nothing is sent after them.
@@ -422,13 +425,14 @@ impl Positions {
             self.in_doubt.extend(self.entries.keys());
         }
 
-        let begun = SentTails::open(&self.dir, boot_id).and_then(|sent_tails| {
-            self.sent_tails = Some(sent_tails);
-            self.save()
-        });
-        if let Err(error) = begun {
+        if let Err(error) = self.begin_recording_tails(boot_id) {
             tracing::error!(%error, directory = ?self.dir, "failed to save the read positions at the start");
         }
+    }
+
+    fn begin_recording_tails(&mut self, boot_id: &str) -> io::Result<()> {
+        self.sent_tails = Some(SentTails::open(&self.dir, boot_id)?);
+        self.save()
     }
 
     /// Records that the bytes of a plain file before `offset` are about to be sent.
@@ -450,6 +454,20 @@ impl Positions {
         self.put(*key, position);
         true
     }
+}
+
+/// Replaces the file atomically, and syncs it.
+fn write(dir: &Path, stored: &Stored) -> io::Result<()> {
+    let mut bytes = rmp_serde::to_vec_named(stored).map_err(io::Error::other)?;
+    bytes.extend_from_slice(&crc32c::crc32c(&bytes).to_le_bytes());
+
+    let temporary = dir.join("positions.new");
+    // The names of pods and files must not be readable by other users.
+    let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+    file.write_all(&bytes)?;
+    file.sync_all()?;
+    fs::rename(&temporary, dir.join(NAME))?;
+    File::open(dir)?.sync_all()
 }
 
 fn read(path: &Path) -> io::Result<Stored> {

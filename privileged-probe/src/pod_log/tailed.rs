@@ -6,6 +6,9 @@
 //! flushes. A run of at least [`HOLE_BYTES_MIN`] NUL bytes that fills the end of a chunk is skipped as a whole.
 //!
 //! Such a run is a *hole*. The *tail* at an offset is the [`TAIL_BYTES`] before it, and an *archive* is a `.gz` file.
+//!
+//! Leading NUL bytes appear when a file is truncated while its writer keeps its offset. With 100 of them, offset 5 of
+//! the content is byte 105 on disk, and `size()` is `len` minus 100.
 
 use super::compressed::Compressed;
 use super::found::FoundFile;
@@ -59,8 +62,9 @@ pub(super) struct TailedFile {
     /// Files of one group are read one after the other, by `rank` and then by `order`.
     pub(super) group: Vec<u8>,
     pub(super) rank: Vec<u8>,
-    /// The numbers of opened files and of scans at the time the file was found.
+    /// The file's number in the order in which all files were opened.
     pub(super) order: u64,
+    /// The number of a scan. A container's file is read only after a later one.
     pub(super) scan: u64,
     file: GuardedFile,
     pub(super) location: FileLocation,
@@ -74,8 +78,8 @@ pub(super) struct TailedFile {
     pub(super) allocated_bytes: u64,
     /// The cached result of [`TailedFile::stated_size`].
     stated_size: OnceCell<Option<u32>>,
-    /// The number of leading NUL bytes.
-    start: u64,
+    /// The offset on disk at which the content begins, after any leading NUL bytes.
+    content_start: u64,
     hole: HoleSearch,
     pub(super) writer: Writer,
     /// Whether the size or the last growth is a whole number of blocks.
@@ -84,7 +88,8 @@ pub(super) struct TailedFile {
     pub(super) has_changed: bool,
     /// Whether the unread bytes contain no complete line.
     pub(super) awaits_line_end: bool,
-    /// What the gateway was last told about further text. It is `None` if that was said of an earlier file.
+    /// Whether the gateway was last told that more text waits. It is `None` if the previous file of the group may have
+    /// left the gateway expecting more, so that it must be told in either case.
     pub(super) announced_more: Option<bool>,
     /// When the file lost its name, and when its successor appeared, in monotonic milliseconds.
     pub(super) gone_since: Option<u64>,
@@ -126,6 +131,51 @@ pub(super) enum End {
     Final,
 }
 
+/// What some unread bytes begin with. The numbers are lengths.
+enum Beginning {
+    Lines(usize),
+    Hole,
+    /// Text without a line end, after which there are only NUL bytes.
+    TextBeforeHole(usize),
+    UnfinishedLine,
+}
+
+impl Beginning {
+    /// Examines the bytes at a stream's position. `has_more` means that the file continues after them.
+    fn of(stream: &Stream, bytes: &[u8], has_more: bool) -> Beginning {
+        if let Some(len) = stream.head.whole_lines(stream.at, bytes, has_more) {
+            return Beginning::Lines(len);
+        }
+        match text_before_hole(&stream.head, bytes) {
+            Some(0) => Beginning::Hole,
+            Some(len) => Beginning::TextBeforeHole(len),
+            None => Beginning::UnfinishedLine,
+        }
+    }
+}
+
+/// The result of one read: the tail before the position, followed by unread bytes.
+struct Window {
+    bytes: Vec<u8>,
+    tail_len: usize,
+}
+
+impl Window {
+    /// Returns whether all `len` requested bytes were there, and what the stream has read before is unchanged.
+    fn continues(&self, stream: &Stream, len: usize) -> bool {
+        if self.bytes.len() < self.tail_len + len || tail_hash(&self.bytes[..self.tail_len]) != stream.tail {
+            return false;
+        }
+        // A read from the start of the file also shows whether the first line is unchanged.
+        let is_at_start = stream.at == self.tail_len as u64;
+        !is_at_start || self.bytes.iter().zip(&stream.head.line).all(|(now, then)| now == then)
+    }
+
+    fn unread(&self) -> &[u8] {
+        &self.bytes[self.tail_len..]
+    }
+}
+
 impl TailedFile {
     pub(super) fn new(found: &FoundFile, file: GuardedFile, meta: &Metadata, now: u64) -> TailedFile {
         TailedFile {
@@ -144,7 +194,7 @@ impl TailedFile {
             links: meta.nlink(),
             allocated_bytes: meta.blocks() * STAT_BLOCK_BYTES,
             stated_size: OnceCell::new(),
-            start: 0,
+            content_start: 0,
             hole: HoleSearch::default(),
             writer: Writer::Unknown,
             ends_at_block: meta.len().is_multiple_of(BLOCK_BYTES),
@@ -198,7 +248,7 @@ impl TailedFile {
     pub(super) fn size(&self) -> u64 {
         match &self.compressed {
             Some(compressed) => compressed.surveyed().map_or(0, |survey| survey.size),
-            None => self.len.saturating_sub(self.start),
+            None => self.len.saturating_sub(self.content_start),
         }
     }
 
@@ -258,22 +308,23 @@ impl TailedFile {
         })
     }
 
-    /// Returns the beginning of the content. `counts_nuls` returns whether the position with a given key includes
-    /// leading NUL bytes, as in storage format 1.
+    /// Finds and records where the content begins, and returns its head. `counts_nuls` returns whether the position
+    /// with a given key includes leading NUL bytes, as in storage format 1.
     pub(super) fn head(&mut self, counts_nuls: impl Fn(&Id) -> bool) -> io::Result<Head> {
         if let Some(compressed) = &mut self.compressed {
             return compressed.head(self.file.descriptor()?);
         }
         let head = Head::new(&pread(&self.file, 0, HEAD_BYTES)?);
         if !head.line.starts_with(&[0, 0]) || counts_nuls(&self.location.id(&head.line)) {
-            self.start = 0;
+            self.content_start = 0;
             return Ok(head);
         }
-        if !pass_nuls(&self.file, &mut self.start)? {
-            self.start = 0;
+        let has_data = pass_nuls(&self.file, &mut self.content_start)?;
+        if !has_data {
+            self.content_start = 0;
             return Ok(Head::default());
         }
-        Ok(Head::new(&pread(&self.file, self.start, HEAD_BYTES)?))
+        Ok(Head::new(&pread(&self.file, self.content_start, HEAD_BYTES)?))
     }
 
     /// Returns the first chunk of the content. A compressed file must have been surveyed.
@@ -284,7 +335,7 @@ impl TailedFile {
     fn content(&mut self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
         match &mut self.compressed {
             Some(compressed) => compressed.read(self.file.descriptor()?, offset, len),
-            None => pread(&self.file, self.start + offset, len),
+            None => pread(&self.file, self.content_start + offset, len),
         }
     }
 
@@ -292,7 +343,7 @@ impl TailedFile {
     /// than a chunk.
     pub(super) fn line_start(&self, head: &Head, offset: u64) -> io::Result<u64> {
         let from = offset.saturating_sub(CHUNK_BYTES as u64);
-        let bytes = pread(&self.file, self.start + from, (offset - from) as usize)?;
+        let bytes = pread(&self.file, self.content_start + from, (offset - from) as usize)?;
         let lines = ipc::whole_lines(head.utf16, from, &bytes);
         Ok(match lines.or_else(|| ipc::whole_cr_lines(head.utf16, from, &bytes)) {
             Some(len) => from + len as u64,
@@ -308,7 +359,8 @@ impl TailedFile {
             return false;
         }
 
-        let line = pread(&self.file, self.start, HEAD_BYTES).map(|bytes| Head::new(&bytes).line).unwrap_or_default();
+        let line =
+            pread(&self.file, self.content_start, HEAD_BYTES).map(|bytes| Head::new(&bytes).line).unwrap_or_default();
         let has_grown = line.len() > stream.head.line.len() && line.starts_with(&stream.head.line);
         if has_grown {
             stream.head.line = line;
@@ -330,7 +382,7 @@ impl TailedFile {
     /// Returns the tail hash at `offset` of a plain file.
     pub(super) fn tail_at(&self, offset: u64) -> io::Result<u64> {
         let len = offset.min(TAIL_BYTES as u64);
-        Ok(tail_hash(&pread(&self.file, self.start + offset - len, len as usize)?))
+        Ok(tail_hash(&pread(&self.file, self.content_start + offset - len, len as usize)?))
     }
 
     /// Returns whether the content that was read has been replaced.
@@ -340,12 +392,12 @@ impl TailedFile {
         }
         let Some(stream) = &self.stream else { return Ok(false) };
         let line = &stream.head.line;
-        Ok(pread(&self.file, self.start, line.len())? != *line || self.tail_at(stream.at)? != stream.tail)
+        Ok(pread(&self.file, self.content_start, line.len())? != *line || self.tail_at(stream.at)? != stream.tail)
     }
 
     /// Removes and returns the stream, so that the content is identified again.
     pub(super) fn take_stream(&mut self) -> Option<Stream> {
-        self.start = 0;
+        self.content_start = 0;
         self.hole = HoleSearch::default();
         self.awaits_line_end = false;
         self.new_since = None;
@@ -359,85 +411,113 @@ impl TailedFile {
     pub(super) fn read(&mut self, end: End) -> io::Result<Chunk> {
         let unread = self.unread();
         let Some(at) = self.stream.as_ref().map(|stream| stream.at) else { return Ok(Chunk::Nothing) };
-        let tail_len = at.min(TAIL_BYTES as u64) as usize;
-        let from = at - tail_len as u64;
 
         // The larger size is tried only if a normal chunk has no line end.
         for max_len in [CHUNK_BYTES, PIECE_BYTES] {
             let len = unread.min(max_len as u64) as usize;
-            let mut bytes = self.content(from, tail_len + len)?;
-            let Some(Stream { head, tail, .. }) = &self.stream else { break };
-            // A read from the start of the file also shows whether the first line is unchanged.
-            let begins_alike = from > 0 || bytes.iter().zip(&head.line).all(|(now, then)| now == then);
-            if bytes.len() < tail_len + len || tail_hash(&bytes[..tail_len]) != *tail || !begins_alike {
+            let has_more = (len as u64) < unread;
+            let window = self.read_window(at, len)?;
+            let Some(stream) = &self.stream else { break };
+            if !window.continues(stream, len) {
                 return Ok(Chunk::Rewritten);
             }
 
-            let has_more = (len as u64) < unread;
-            let (taken, is_rest) = match head.whole_lines(at, &bytes[tail_len..], has_more) {
-                Some(lines) => (lines, false),
-                None => match text_before_hole(head, &bytes[tail_len..]) {
-                    Some(0) => return self.skip_hole(at, &bytes, len, end),
-                    // Text before a hole counts as a line, unless the writer may still overwrite the NUL bytes.
-                    Some(text) if end != End::Open || self.hole_end(at + text as u64)?.is_some() => (text, true),
-                    Some(_) => break,
-                    // The line is too long, and is split.
-                    None if len == PIECE_BYTES => (len, false),
-                    None if has_more => continue,
-                    None if end != End::Open => (len, true),
-                    None => break,
-                },
-            };
-
-            bytes.truncate(tail_len + taken);
-            if let Some(stream) = &mut self.stream {
-                stream.at = at + taken as u64;
-                stream.tail = tail_hash(&bytes);
+            match Beginning::of(stream, window.unread(), has_more) {
+                Beginning::Lines(lines_len) => return Ok(Chunk::Lines(self.consume(&window, lines_len))),
+                Beginning::Hole => return self.skip_hole(at, &window, end),
+                Beginning::TextBeforeHole(text_len) => return self.read_before_hole(at, &window, text_len, end),
+                Beginning::UnfinishedLine => {}
             }
-            // Copy to a buffer of the exact size, because it is kept until the gateway acknowledges it.
-            let bytes = bytes[tail_len..].to_vec();
-            return Ok(if is_rest { Chunk::Rest(bytes) } else { Chunk::Lines(bytes) });
+            if len == PIECE_BYTES {
+                // The line is too long, and is split.
+                return Ok(Chunk::Lines(self.consume(&window, len)));
+            }
+            if !has_more {
+                return Ok(match end {
+                    End::Open => self.await_line_end(),
+                    End::Quiet | End::Final => Chunk::Rest(self.consume(&window, len)),
+                });
+            }
         }
+        Ok(self.await_line_end())
+    }
 
-        // The unread bytes are an unfinished line.
+    /// Reads `len` bytes at `at`, together with the tail before them.
+    fn read_window(&mut self, at: u64, len: usize) -> io::Result<Window> {
+        let tail_len = at.min(TAIL_BYTES as u64) as usize;
+        let bytes = self.content(at - tail_len as u64, tail_len + len)?;
+        Ok(Window { bytes, tail_len })
+    }
+
+    /// Advances the position by `len` bytes, and returns them.
+    fn consume(&mut self, window: &Window, len: usize) -> Vec<u8> {
+        if let Some(stream) = &mut self.stream {
+            stream.at += len as u64;
+            stream.tail = tail_hash(&window.bytes[..window.tail_len + len]);
+        }
+        // Copy to a buffer of the exact size, because it is kept until the gateway acknowledges it.
+        window.unread()[..len].to_vec()
+    }
+
+    fn await_line_end(&mut self) -> Chunk {
         self.awaits_line_end = true;
-        Ok(Chunk::Nothing)
+        Chunk::Nothing
+    }
+
+    /// Text before a hole counts as a line, unless the writer may still overwrite the NUL bytes.
+    fn read_before_hole(&mut self, at: u64, window: &Window, text_len: usize, end: End) -> io::Result<Chunk> {
+        if end == End::Open {
+            let next_data = self.find_data_after_hole(at + text_len as u64)?;
+            if next_data.is_none() {
+                return Ok(self.await_line_end());
+            }
+        }
+        Ok(Chunk::Rest(self.consume(window, text_len)))
     }
 
     /// Returns the offset of the data after the NUL bytes at `offset`, or `None` if they reach the end of a plain file.
     /// An archive cannot be searched, so its run counts as ending at once.
-    fn hole_end(&mut self, offset: u64) -> io::Result<Option<u64>> {
+    fn find_data_after_hole(&mut self, offset: u64) -> io::Result<Option<u64>> {
         if self.compressed.is_some() {
             return Ok(Some(offset));
         }
-        if self.hole.begins_at != offset || self.hole.searched_to < self.start + offset {
-            self.hole = HoleSearch { begins_at: offset, searched_to: self.start + offset };
+        if self.hole.begins_at != offset || self.hole.searched_to < self.content_start + offset {
+            self.hole = HoleSearch { begins_at: offset, searched_to: self.content_start + offset };
         }
-        if !pass_nuls(&self.file, &mut self.hole.searched_to)? {
+        let has_data = pass_nuls(&self.file, &mut self.hole.searched_to)?;
+        if !has_data {
             return Ok(None);
         }
         // A program that has reserved the space may have filled it during the search.
-        let is_hole = leading_nuls(&pread(&self.file, self.start + offset, HOLE_BYTES_MIN)?).is_none();
-        Ok(is_hole.then(|| self.hole.searched_to - self.start))
+        let is_still_hole =
+            pread(&self.file, self.content_start + offset, HOLE_BYTES_MIN)?.iter().all(|byte| *byte == 0);
+        if is_still_hole { Ok(Some(self.hole.searched_to - self.content_start)) } else { Ok(None) }
     }
 
-    /// Skips the NUL bytes at `at`. `bytes` holds the tail before them and the first `len` of them.
-    fn skip_hole(&mut self, at: u64, bytes: &[u8], len: usize, end: End) -> io::Result<Chunk> {
-        let (to, tail) = match self.hole_end(at)? {
-            _ if self.compressed.is_some() => (at + len as u64, tail_hash(bytes)),
-            Some(to) => (to, self.tail_at(to)?),
-            None if end == End::Final => (self.size(), self.tail_at(self.size())?),
-            None => {
-                self.awaits_line_end = true;
-                return Ok(Chunk::Nothing);
-            }
-        };
+    /// Skips the NUL bytes at `at`, which fill the window.
+    fn skip_hole(&mut self, at: u64, window: &Window, end: End) -> io::Result<Chunk> {
+        if self.compressed.is_some() {
+            // An archive cannot be searched, so its hole is skipped one window at a time.
+            return Ok(self.jump(at, at + window.unread().len() as u64, tail_hash(&window.bytes)));
+        }
+
+        let next_data = self.find_data_after_hole(at)?;
+        if next_data.is_none() && end != End::Final {
+            return Ok(self.await_line_end());
+        }
+        let to = next_data.unwrap_or(self.size());
+        let tail = self.tail_at(to)?;
+        Ok(self.jump(at, to, tail))
+    }
+
+    /// Moves the position from `at` to `to`, where the hash of the tail is `tail`.
+    fn jump(&mut self, at: u64, to: u64, tail: u64) -> Chunk {
         if let Some(stream) = &mut self.stream {
             stream.at = to;
             stream.tail = tail;
             stream.skipped = stream.skipped + to - at;
         }
-        Ok(Chunk::Hole(to - at))
+        Chunk::Hole(to - at)
     }
 }
 
@@ -460,10 +540,14 @@ fn pass_nuls(file: &GuardedFile, offset: &mut u64) -> io::Result<bool> {
             Err(_) => {}
         }
         let bytes = pread(file, *offset, CHUNK_BYTES)?;
-        let nuls = leading_nuls(&bytes);
-        *offset += nuls.unwrap_or(bytes.len()) as u64;
-        if nuls.is_some() || bytes.len() < CHUNK_BYTES {
-            return Ok(nuls.is_some());
+        if let Some(data_at) = leading_nuls(&bytes) {
+            *offset += data_at as u64;
+            return Ok(true);
+        }
+        // All of these bytes are NUL.
+        *offset += bytes.len() as u64;
+        if bytes.len() < CHUNK_BYTES {
+            return Ok(false);
         }
     }
     Err(ErrorKind::WouldBlock.into())

@@ -4,6 +4,8 @@
 //! the oldest ones are given up when their file system becomes short of space. Their unread bytes are counted.
 //!
 //! An archive is the `.gz` file that a rotation makes of a log file before it deletes it.
+//! A file is *held* if it is deleted and has unread text. A *group* is the files that have had one name, in reading
+//! order.
 
 use super::{Inode, OpenFiles, RETRY_AT_ONCE};
 use crate::pod_log::compressed::Compressed;
@@ -30,6 +32,8 @@ pub(in crate::pod_log) struct Unread {
 }
 
 /// Returns the space that deleted files may take on a file system. `available` would be free without them.
+///
+/// On a disk of 1,000 MB, they may take 100 of 300 available MB, and 5 of 100.
 fn allowed_bytes(available: u64, size: u64) -> u64 {
     available.saturating_sub(size / FREE_DIVISOR).max(available / REMAINDER_DIVISOR)
 }
@@ -44,7 +48,7 @@ impl OpenFiles {
             }
         }
         let unopened = self.queued.iter().filter(|found| !self.closed.contains_key(&found.location.inode()));
-        unread.named += unopened.map(|found| found.size).sum::<u64>();
+        unread.named += unopened.map(|found| found.len).sum::<u64>();
         unread
     }
 
@@ -65,29 +69,44 @@ impl OpenFiles {
         }
         self.free_at_excess.retain(|device, _| by_device.contains_key(device));
         for (device, inodes) in by_device {
-            // Some network and FUSE file systems report no size.
-            let Ok((free, size @ 1..)) = self.open[&inodes[0]].disk_space() else { continue };
-            let mut held_bytes: u64 = inodes.iter().map(|inode| self.open[inode].allocated_bytes).sum();
-            let allowed = allowed_bytes(free.saturating_add(held_bytes), size);
-            if held_bytes <= allowed || self.may_finish_reading(device, free, now) {
-                continue;
-            }
-            for inode in inodes {
-                // A file that is still compared with an archive may soon free its space without a loss.
-                if held_bytes <= allowed || comparing.contains(&inode) {
-                    break;
-                }
-                held_bytes -= self.open[&inode].allocated_bytes;
-                self.give_up(inode, "disk_space", sink, now);
-            }
+            self.limit_device(device, inodes, &comparing, sink, now);
         }
     }
 
-    /// A file takes no more space than before its deletion. So the files may exceed their limit while reading goes on
-    /// and the disk hardly gets fuller.
+    /// Gives up the oldest of the held files of one file system, until the others fit into the allowed space.
+    fn limit_device(
+        &mut self,
+        device: u64,
+        inodes: Vec<Inode>,
+        comparing: &HashSet<Inode>,
+        sink: &dyn LogSink,
+        now: Now,
+    ) {
+        // Some network and FUSE file systems report no size.
+        let Ok((free, size @ 1..)) = self.open[&inodes[0]].disk_space() else { return };
+        let mut held_bytes: u64 = inodes.iter().map(|inode| self.open[inode].allocated_bytes).sum();
+        let allowed = allowed_bytes(free.saturating_add(held_bytes), size);
+        if held_bytes <= allowed || self.may_finish_reading(device, free, now) {
+            return;
+        }
+
+        for inode in inodes {
+            // A file that is still compared with an archive may soon free its space without a loss.
+            if held_bytes <= allowed || comparing.contains(&inode) {
+                break;
+            }
+            held_bytes -= self.open[&inode].allocated_bytes;
+            self.give_up(inode, "disk_space", sink, now);
+        }
+    }
+
+    /// Returns whether the files may exceed their limit, because reading goes on and the disk has hardly got fuller.
+    /// A file takes no more space than before its deletion. The first call notes the free space for later ones.
     fn may_finish_reading(&mut self, device: u64, free: u64, now: Now) -> bool {
         let at_excess = *self.free_at_excess.entry(device).or_insert(free);
-        now.mono < self.sent_at + STOPPED_MS && free > at_excess - at_excess / REMAINDER_DIVISOR
+        let is_reading = now.mono < self.sent_at + STOPPED_MS;
+        let free_min = at_excess - at_excess / REMAINDER_DIVISOR;
+        is_reading && free > free_min
     }
 
     /// Returns the deleted files that have unread text, oldest first.

@@ -9,7 +9,8 @@
 //! keeps its descriptor in case it grows.
 //!
 //! A scan during a rotation may see a container's newest file but miss the previous one. So such a file is read only
-//! after a later scan has *confirmed* the order, which is when the counter `self.scans` has passed `file.scan`.
+//! after a later scan has *confirmed* the order, which is when the counter `self.scans` has passed `file.scan`. A file
+//! that is opened after scan 7 has `scan` 7, and is read after scan 8.
 
 use super::{Inode, Name, OpenFiles};
 use crate::pod_log::compressed::Compressed;
@@ -37,17 +38,7 @@ impl OpenFiles {
         self.is_scan_stale = false;
         self.note_first_sizes(&scanned);
         let seen = self.apply_found_files(scanned.files, sink, now);
-
-        // Forget the files that the scan has not seen. Those that are open are still read to their end.
-        self.closed.retain(|inode, _| seen.contains(inode));
-        self.by_key.retain(|_, inode| seen.contains(inode) || self.open.contains_key(inode));
-        self.descriptions.retain(self.open.values().map(|file| (file.place, &file.path[..])));
-        let is_gone = |(inode, file): &(&Inode, &TailedFile)| !seen.contains(inode) && !file.is_hung();
-        let gone: Vec<Inode> = self.open.iter().filter(is_gone).map(|(inode, _)| *inode).collect();
-        for inode in gone {
-            self.mark_gone(inode, now);
-            self.poll(inode, sink, now);
-        }
+        self.forget_unseen(&seen, sink, now);
 
         // Renames may have changed the reading order.
         let several = self.groups.iter().filter(|(_, files)| files.len() > 1);
@@ -60,6 +51,19 @@ impl OpenFiles {
         self.refusals.retain(|(name, _)| refused.contains(name) || self.by_name.contains_key(name));
         for (name, why) in scanned.refused {
             self.refuse(name, why);
+        }
+    }
+
+    /// Forgets the files that the scan has not seen. Those that are open are still read to their end.
+    fn forget_unseen(&mut self, seen: &HashSet<Inode>, sink: &dyn LogSink, now: Now) {
+        self.closed.retain(|inode, _| seen.contains(inode));
+        self.by_key.retain(|_, inode| seen.contains(inode) || self.open.contains_key(inode));
+        self.descriptions.retain(self.open.values().map(|file| (file.place, &file.path[..])));
+        let is_gone = |(inode, file): &(&Inode, &TailedFile)| !seen.contains(inode) && !file.is_hung();
+        let gone: Vec<Inode> = self.open.iter().filter(is_gone).map(|(inode, _)| *inode).collect();
+        for inode in gone {
+            self.mark_gone(inode, now);
+            self.poll(inode, sink, now);
         }
     }
 
@@ -81,7 +85,7 @@ impl OpenFiles {
                     self.by_name.insert(target.clone(), inode);
                 }
                 self.by_name.insert((found.place, found.path.clone()), inode);
-                let state = (found.size, found.changed);
+                let state = (found.len, found.modified);
                 self.apply_found(inode, found, now);
                 if self.open.get(&inode).is_some_and(|file| (file.len, file.modified) != state) {
                     self.poll(inode, sink, now);
@@ -93,25 +97,25 @@ impl OpenFiles {
 
     /// Queues a file that is new, or closed and changed. For any other, it records the name that the scan has seen.
     fn apply_found(&mut self, inode: Inode, found: FoundFile, now: Now) {
-        let key = match (self.open.get_mut(&inode), self.closed.get(&inode)) {
-            (Some(file), _) => {
-                file.gone_since = None;
-                // A file keeps the place in which it was opened, and a path below another place is not valid there.
-                if file.place != found.place {
-                    return;
-                }
-                file.path.clone_from(&found.path);
-                found.rank().clone_into(&mut file.rank);
-                file.stream.as_ref().map(|stream| stream.key)
-            }
-            (None, Some(closed)) if (closed.len, closed.modified) == (found.size, found.changed) => closed.key,
-            (None, _) => {
-                self.queued.push_back(found);
+        if let Some(file) = self.open.get_mut(&inode) {
+            file.gone_since = None;
+            // A file keeps the place in which it was opened, and a path below another place is not valid there.
+            if file.place != found.place {
                 return;
             }
-        };
-        if let Some(key) = key {
-            self.positions.seen(&key, &found.path, now.wall_s());
+            file.path.clone_from(&found.path);
+            found.rank().clone_into(&mut file.rank);
+            if let Some(stream) = &file.stream {
+                self.positions.seen(&stream.key, &found.path, now.wall_s());
+            }
+        } else if let Some(closed) = self.closed.get(&inode)
+            && (closed.len, closed.modified) == (found.len, found.modified)
+        {
+            if let Some(key) = &closed.key {
+                self.positions.seen(key, &found.path, now.wall_s());
+            }
+        } else {
+            self.queued.push_back(found);
         }
     }
 
@@ -137,7 +141,7 @@ impl OpenFiles {
     /// Returns whether a container's file is waiting for a scan to find or confirm it.
     pub(in crate::pod_log) fn wants_scan(&self) -> bool {
         let mut files = self.unresolved.keys().filter_map(|inode| self.open.get(inode));
-        self.is_scan_stale || files.any(|file| file.scan >= self.scans && self.is_of_container(file))
+        self.is_scan_stale || files.any(|file| self.is_unconfirmed(file) && self.is_of_container(file))
     }
 
     /// Opens queued files while descriptors are available. Returns whether the queue became shorter.
@@ -155,49 +159,60 @@ impl OpenFiles {
     }
 
     fn open_file(&mut self, found: FoundFile, now: Now) {
-        let place = &self.places[found.place];
+        let is_of_container = self.places[found.place].has_containers();
         // For a symlink, open its target, which may be in another place.
-        let (index, path) = found.target.as_ref().map_or((found.place, &found.path), |(index, path)| (*index, path));
-        let Some(root) = &self.places[index].root else { return };
-        let (file, meta) = match root.open_file(path, place.has_containers()) {
+        let (real_place, real_path) = match &found.target {
+            Some((place, path)) => (*place, path),
+            None => (found.place, &found.path),
+        };
+        let Some(root) = &self.places[real_place].root else { return };
+        let refuse_hard_links = is_of_container;
+        let (file, meta) = match root.open_file(real_path, refuse_hard_links) {
             Ok(Some(opened)) => opened,
             // The next scan reports a share that hangs.
             Ok(None) | Err(Refusal::Hung) => return self.postpone_later_files(&found),
             Err(why) => return self.refuse((found.place, found.path), why),
         };
 
-        let mut file = TailedFile::new(&found, file, &meta, now.mono);
+        let file = TailedFile::new(&found, file, &meta, now.mono);
         // Two rotations after the scan, a new file may have both the name and the inode of the one that was found.
-        if place.has_containers() && file.location != found.location {
+        if is_of_container && file.location != found.location {
             return self.postpone_later_files(&found);
         }
         let inode = file.location.inode();
         // If a moved file matches a pattern again, the new descriptor replaces the one that was kept.
         self.moved.remove(&inode);
-        if self.open.contains_key(&inode) {
-            return;
+        if !self.open.contains_key(&inode) {
+            self.register(inode, file, now);
         }
+    }
 
-        // Cache the details of the container now, because it may be removed before its file is read.
-        self.descriptions.of(&self.places, found.place, &found.path);
-        let name = if place.has_containers() { container_log(&found.path) } else { &found.path };
-        let group = group_of(found.place, name);
+    /// Adds a file that was just opened to its group.
+    fn register(&mut self, inode: Inode, mut file: TailedFile, now: Now) {
+        // The container may be removed before its file is read.
+        self.descriptions.prefetch(&self.places, file.place, &file.path);
+
+        let name = if self.is_of_container(&file) { container_log(&file.path) } else { &file.path };
+        file.group = group_of(file.place, name);
         self.opened += 1;
-        file.group = group;
         file.order = self.opened;
-        file.scan = self.scans;
+        file.scan = if self.continues_closed_file(inode, &file) { ALREADY_CONFIRMED } else { self.scans };
+        self.closed.remove(&inode);
 
-        let key = self.closed.remove(&inode).and_then(|closed| closed.key);
-        let position = key.and_then(|key| self.positions.get(&key));
-        if position.is_some_and(|known| !known.ended && known.highest_read <= file.len) {
-            // The file was closed only to free its descriptor, so it needs no second scan.
-            file.scan = ALREADY_CONFIRMED;
-        }
         if is_gzip(&file.path) {
             file.compressed = Some(Compressed::new(self.decompressor.clone()));
             self.ending.insert(inode);
         }
         self.insert(inode, file, now);
+    }
+
+    /// Returns whether a file was closed only to free its descriptor, so that its place in the order is known.
+    fn continues_closed_file(&self, inode: Inode, file: &TailedFile) -> bool {
+        let Some(key) = self.closed.get(&inode).and_then(|closed| closed.key) else { return false };
+        let Some(position) = self.positions.get(&key) else { return false };
+        let was_finished = position.ended;
+        let is_truncated = file.len < position.highest_read;
+        !was_finished && !is_truncated
     }
 
     /// Postpones a container's later files until the next scan, because `missed` was renamed or compressed since the

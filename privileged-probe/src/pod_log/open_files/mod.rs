@@ -281,12 +281,16 @@ impl OpenFiles {
         group.take_while(move |other| **other != inode).filter_map(|other| self.open.get(other))
     }
 
+    /// Returns whether a container's file needs another scan. One during a rotation may see the newest file but miss
+    /// the previous one.
+    fn is_unconfirmed(&self, file: &TailedFile) -> bool {
+        file.scan >= self.scans
+    }
+
     /// Returns whether a file has to wait for an earlier file of its group.
     fn is_blocked(&self, inode: Inode, file: &TailedFile) -> bool {
         if self.is_of_container(file) {
-            // A scan during a rotation may see the newest file but miss the previous one, so a second scan must confirm
-            // it.
-            file.scan >= self.scans || self.earlier(inode, file).next().is_some()
+            self.is_unconfirmed(file) || self.earlier(inode, file).next().is_some()
         } else {
             // A plain file may be written to long after it was moved away.
             self.earlier(inode, file).any(|earlier| earlier.is_ready() && !earlier.is_hung())
@@ -301,27 +305,32 @@ impl OpenFiles {
         let Some(first) = inodes.first().and_then(|inode| self.open.get(inode)) else { return };
         if self.is_of_container(first) {
             inodes.sort_by_key(|inode| self.open.get(inode).map(|file| (is_live(file), &file.rank, file.order)));
-            for (at, inode) in inodes.iter().enumerate() {
-                let Some(file) = self.open.get_mut(inode) else { continue };
-                let has_successor = at + 1 < inodes.len();
-                if has_successor {
-                    file.next_since.get_or_insert(now.mono);
-                    self.ending.insert(*inode);
-                } else {
-                    file.next_since = None;
-                }
-                // Only the first file is being read, so the others need no decompression process.
-                if at > 0
-                    && let Some(compressed) = &mut file.compressed
-                {
-                    compressed.pause();
-                }
-            }
+            self.apply_reading_order(&inodes, now);
         }
         for inode in &inodes {
             self.wake(*inode);
         }
         self.groups.insert(group.to_vec(), inodes);
+    }
+
+    /// Marks each of a container's files but the last as having a successor, so that it is closed once it is read.
+    fn apply_reading_order(&mut self, inodes: &[Inode], now: Now) {
+        for (at, inode) in inodes.iter().enumerate() {
+            let Some(file) = self.open.get_mut(inode) else { continue };
+            let has_successor = at + 1 < inodes.len();
+            if has_successor {
+                file.next_since.get_or_insert(now.mono);
+                self.ending.insert(*inode);
+            } else {
+                file.next_since = None;
+            }
+            // Only the first file is being read, so the others need no decompression process.
+            if at > 0
+                && let Some(compressed) = &mut file.compressed
+            {
+                compressed.pause();
+            }
+        }
     }
 
     /// Whether the file can no longer grow.
@@ -350,39 +359,46 @@ impl OpenFiles {
 
     /// Closes the files that are final and fully read. Returns whether there were any.
     fn close_finished(&mut self, sink: &dyn LogSink, now: Now) -> bool {
-        let can_end = |file: &TailedFile| file.next_since.or(file.gone_since).is_some() || file.compressed.is_some();
         self.ending.retain(|inode| self.open.get(inode).is_some_and(can_end));
-
-        let is_due = |file: &TailedFile| !file.is_ready() && self.is_final(file, now);
-        let resolved = self.ending.iter().copied().filter(|inode| !self.unresolved.contains_key(inode));
-        let due: Vec<Inode> = resolved.filter(|inode| self.open.get(inode).is_some_and(is_due)).collect();
+        let due: Vec<Inode> = self.ending.iter().copied().filter(|inode| self.seems_finished(*inode, now)).collect();
 
         let before = self.open.len();
         for inode in due {
+            // The file may have grown since the last poll.
             self.poll(inode, sink, now);
-            let Some(file) = self.open.get(&inode).filter(|file| self.is_read(inode, file) && !file.is_hung()) else {
-                continue;
-            };
-            // A plain file that was only renamed keeps its descriptor, because its writer may continue.
-            if !self.is_of_container(file) && !file.is_deleted() && file.compressed.is_none() {
-                self.set_aside(inode, sink, now);
-                continue;
-            }
-
-            let is_deleted = file.is_deleted() && file.next_since.is_none();
-            // An editor saves a file as a new one with the same name, which continues at this position.
-            let is_replaced = is_deleted
-                && self.by_name.get(&(file.place, file.path.clone())).is_some_and(|current| *current != inode);
-            let reason = if file.is_damaged() {
-                ipc::DAMAGED
-            } else if is_deleted {
-                "deleted"
-            } else {
-                "rotated"
-            };
-            self.close_file(inode, reason, !is_replaced, sink, now);
+            self.close_if_read(inode, sink, now);
         }
         self.open.len() < before
+    }
+
+    fn seems_finished(&self, inode: Inode, now: Now) -> bool {
+        let Some(file) = self.open.get(&inode) else { return false };
+        !self.unresolved.contains_key(&inode) && !file.is_ready() && self.is_final(file, now)
+    }
+
+    fn close_if_read(&mut self, inode: Inode, sink: &dyn LogSink, now: Now) {
+        let Some(file) = self.open.get(&inode) else { return };
+        if !self.is_read(inode, file) || file.is_hung() {
+            return;
+        }
+        // A plain file that was only renamed keeps its descriptor, because its writer may continue.
+        if !self.is_of_container(file) && !file.is_deleted() && file.compressed.is_none() {
+            self.set_aside(inode, sink, now);
+            return;
+        }
+
+        let is_deleted = file.is_deleted() && file.next_since.is_none();
+        // An editor saves a file as a new one with the same name, which continues at this position.
+        let is_replaced =
+            is_deleted && self.by_name.get(&(file.place, file.path.clone())).is_some_and(|current| *current != inode);
+        let reason = if file.is_damaged() {
+            ipc::DAMAGED
+        } else if is_deleted {
+            "deleted"
+        } else {
+            "rotated"
+        };
+        self.close_file(inode, reason, !is_replaced, sink, now);
     }
 
     /// Closes a file and its stream. `is_ended` means that it was read to its end and will not grow.
@@ -443,6 +459,11 @@ fn poll_change(file: &mut TailedFile, now: Now) -> io::Result<Change> {
         return Ok(Change::Unchanged);
     }
     Ok(if file.is_rewritten()? { Change::Rewritten } else { Change::Modified })
+}
+
+/// Returns whether a file has a successor, has lost its name, or is an archive.
+fn can_end(file: &TailedFile) -> bool {
+    file.next_since.is_some() || file.gone_since.is_some() || file.compressed.is_some()
 }
 
 /// Returns whether a file still has the name under which it is written.

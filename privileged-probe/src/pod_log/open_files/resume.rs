@@ -12,9 +12,20 @@
 //!
 //! A position has three offsets: `end` is acknowledged, `sent_end` is where sending continues, and `highest_read` is
 //! where its tail was taken. It *fits* a file that has the same tail there. To *release* a file is to close it.
+//! A position is `ended` if its file was read completely and is not expected to grow. It has `is_copy` if the bytes
+//! were sent as part of another file, and then fits only a file of exactly that size.
+//!
+//! A position is stored under one of a file's [`Keys`]. The gateway knows the content by an `id` and a `generation`,
+//! and discards bytes at offsets that it already has, so new content must never reuse that pair. A position that moves
+//! to another key therefore leaves a *tombstone* with its generation. `positions.get` returns tombstones too, and
+//! `positions.current` does not.
+//!
+//! For example, logrotate copies `app.log` to `app.log.1` and truncates it. The position of `app.log` is *retired* to a
+//! spare key, and the file starts again with a new one. `app.log.1` has no position of its own, but fits the retired
+//! one and is named after its file, so it takes that position over and only its unread end is sent.
 
 use super::rest::LINE_QUIET_MS;
-use super::skip::Skip;
+use super::skip::{Extent, Skip};
 use super::{Inode, OpenFiles};
 use crate::fingerprint::tail_hash;
 use crate::gzip::{OFFSETS_MAX, Survey};
@@ -53,9 +64,9 @@ struct Keys {
     /// The hash of the file's set name or container path, and its first line.
     content: Id,
     /// The hash of the file's location and its first line.
-    own: Id,
+    location_and_line: Id,
     /// The hash of the location alone, used if the first line was incomplete when the file was read.
-    early: Id,
+    location_only: Id,
     /// Whether no other file can have this first line, in which case `content` is the key.
     is_unique: bool,
 }
@@ -70,13 +81,17 @@ enum Verdict {
     Wait,
 }
 
-/// The IDs under which the reading of a file continues.
-#[derive(Clone, Copy)]
-struct ResumeIds {
-    /// The ID of the position to continue at.
-    key: Id,
-    /// The ID of the file's content.
-    content: Id,
+/// What has been found out about a file, from which its position is chosen.
+struct Findings {
+    head: Head,
+    keys: Keys,
+    /// Those of `keys` that have a position.
+    own: Vec<Id>,
+    /// The keys of the positions of other files, of which this one may be a copy.
+    others: Vec<Id>,
+    /// What `--start-at` or `--max-age` skips if the file is new.
+    skip: Option<Skip>,
+    survey: Survey,
 }
 
 impl OpenFiles {
@@ -85,6 +100,7 @@ impl OpenFiles {
         let mut due: Vec<(u64, Inode)> = Vec::new();
         for (inode, _) in self.unresolved.iter().filter(|(_, retry_at)| **retry_at <= now.mono) {
             let Some(file) = self.open.get(inode) else { continue };
+            // A container's file is blocked until its earlier files are closed, and a scan has confirmed their order.
             let must_wait = self.is_of_container(file) && self.is_blocked(*inode, file);
             if !must_wait {
                 due.push((file.order, *inode));
@@ -110,63 +126,92 @@ impl OpenFiles {
 
     /// Announces a file or closes it; if it has to wait, it stays unresolved.
     fn resolve(&mut self, inode: Inode, sink: &dyn LogSink, now: Now) -> io::Result<()> {
-        let Some(mut head) = self.read_head(inode, now)? else { return Ok(()) };
+        let Some(findings) = self.examine(inode, now)? else { return Ok(()) };
+        let Some(key) = self.choose_position(inode, &findings, now) else { return Ok(()) };
+
+        // The size that the first scan has noted for `--start-at` must not apply to later content of the file.
+        self.positions.first_sizes.remove(&findings.keys.location_only);
+        self.begin(inode, key, findings, sink, now);
+        Ok(())
+    }
+
+    /// Reads what identifies a file. Returns `None` if it has to wait, or was closed since it needs no reading.
+    fn examine(&mut self, inode: Inode, now: Now) -> io::Result<Option<Findings>> {
+        let Some(mut head) = self.read_head(inode, now)? else { return Ok(None) };
         let file = &self.open[&inode];
         let keys = self.keys(file, &head);
         let own = self.own_positions(&keys);
         if let Some(key) = own.iter().find(|key| self.was_read_whole(file, key)) {
             self.release(inode, Some(*key), now);
-            return Ok(());
+            return Ok(None);
         }
 
         let others = self.candidates(file, &keys, now);
         let skip = self.skip(file, &head, now)?;
-        if let Some(Skip { end: None, reason }) = skip
+        if let Some(Skip { extent: Extent::WholeArchive, reason }) = skip
             && own.is_empty()
             && others.is_empty()
         {
             // Nothing was read that this archive could continue, so it need not be decompressed.
             *self.dropped.entry(reason).or_default() += file.len;
             self.release(inode, None, now);
-            return Ok(());
+            return Ok(None);
         }
 
         let offsets = self.offsets_to_survey(&own, &others, skip);
-        let Some(file) = self.open.get_mut(&inode) else { return Ok(()) };
+        let Some(file) = self.open.get_mut(&inode) else { return Ok(None) };
         let survey = file.survey(&offsets)?;
         if survey.is_damaged && quiet_ms(file, now) < COMPRESSING_MS {
-            return Ok(());
+            return Ok(None);
         }
-        if !self.decide_line_ends(inode, &mut head, now)? {
-            return Ok(());
+        let are_line_ends_known = self.decide_line_ends(inode, &mut head, now)?;
+        if !are_line_ends_known {
+            return Ok(None);
+        }
+        Ok(Some(Findings { head, keys, own, others, skip, survey }))
+    }
+
+    /// Returns the key of the position at which to continue, which may be a new one, or `None` if the file has to wait.
+    fn choose_position(&mut self, inode: Inode, findings: &Findings, now: Now) -> Option<Id> {
+        let Findings { head, keys, own, others, survey, .. } = findings;
+        if let Some(key) = own.iter().find(|key| self.positions.get(key).is_some_and(|known| known.fits(survey))) {
+            return Some(*key);
         }
 
-        let key = match own.iter().find(|key| self.positions.get(key).is_some_and(|known| known.fits(&survey))) {
-            Some(key) => *key,
-            None => {
-                // The file is new or was rewritten, but it may be a copy of another one.
-                for key in own.iter().filter(|key| **key != keys.content) {
-                    self.retire(*key, None);
-                }
-                let verdict = self.compare(&self.open[&inode], &keys, &others, &survey, now);
-                let is_new = matches!(verdict, Verdict::New);
-                let Some(key) = self.assign(verdict, &keys, &head, &survey, now) else { return Ok(()) };
-                if is_new {
-                    self.prepare_new(inode, key, &keys, skip, &survey);
-                }
-                key
+        // The file is new or was rewritten, so the positions of its location describe earlier content. The one under
+        // `keys.content` is not tied to that location, and stays among the positions that the file may be a copy of.
+        for key in own.iter().filter(|key| **key != keys.content) {
+            self.retire(*key, None);
+        }
+
+        let (key, fresh) = self.fresh_position(keys, head);
+        match self.compare(&self.open[&inode], keys, others, survey, now) {
+            Verdict::Wait => return None,
+            Verdict::Continues(other) => self.transfer(other, key),
+            Verdict::Duplicate => {
+                let end = survey.size;
+                let copy = FilePosition { end, sent_end: end, highest_read: end, ended: true, is_copy: true, ..fresh };
+                self.positions.put(key, copy);
             }
-        };
-
-        // The size from the first scan must not apply to later content of the file.
-        self.positions.first_sizes.remove(&keys.early);
-        self.begin(inode, ResumeIds { key, content: keys.content }, head, &survey, sink, now);
-        Ok(())
+            Verdict::New => {
+                if let Err(error) = self.store_new(key, FilePosition { seen: now.wall_s(), ..fresh }) {
+                    tracing::error!(%error, "failed to save the read positions; postponing a rewritten log file");
+                    self.positions.take(&key);
+                    return None;
+                }
+                self.prepare_new(inode, key, findings);
+            }
+        }
+        Some(key)
     }
 
     /// Returns those of a file's keys that have a position which no open file holds.
     fn own_positions(&self, keys: &Keys) -> Vec<Id> {
-        let all: &[Id] = if keys.is_unique { &[keys.own, keys.early, keys.content] } else { &[keys.own, keys.early] };
+        let all: &[Id] = if keys.is_unique {
+            &[keys.location_and_line, keys.location_only, keys.content]
+        } else {
+            &[keys.location_and_line, keys.location_only]
+        };
         all.iter().copied().filter(|key| self.positions.current(key).is_some() && !self.has_open_holder(key)).collect()
     }
 
@@ -179,7 +224,7 @@ impl OpenFiles {
         let keys = own.iter().chain(others.iter().filter(|key| !self.has_open_holder(key)));
         let positions = keys.filter_map(|key| self.positions.get(key));
         let mut offsets: Vec<u64> = positions.flat_map(|position| [position.highest_read, position.sent_end]).collect();
-        if let Some(Skip { end: Some(end), .. }) = skip {
+        if let Some(Skip { extent: Extent::Before(end), .. }) = skip {
             offsets.push(end);
         }
         offsets
@@ -190,6 +235,7 @@ impl OpenFiles {
         let Some(file) = self.open.get_mut(&inode) else { return Ok(None) };
         file.poll(now.mono)?;
         let is_compressed = file.compressed.is_some();
+        // An archive from the time of a release without gzip support has no position, and is taken as already read.
         if is_compressed && self.positions.predates_gzip(&file.path, file.modified) {
             self.release(inode, None, now);
             return Ok(None);
@@ -215,6 +261,7 @@ impl OpenFiles {
 
         file.new_since.get_or_insert(now.mono);
         let may_have_lines = head.is_complete() || head.line.contains(&b'\r');
+        // An unfinished first line is used only once the writer is no longer expected to continue it.
         if may_have_lines || self.can_flush(&self.open[&inode], now) { Ok(Some(head)) } else { Ok(None) }
     }
 
@@ -235,7 +282,8 @@ impl OpenFiles {
 
     /// Updates the content hash of a position whose first line has grown, so that copies of the file are recognised.
     pub(super) fn update_content(&mut self, inode: Inode) {
-        if self.open.get_mut(&inode).is_some_and(TailedFile::complete_head)
+        let has_grown = self.open.get_mut(&inode).is_some_and(TailedFile::complete_head);
+        if has_grown
             && let Some(file) = self.open.get(&inode)
             && let Some(stream) = &file.stream
             && let Some(position) = self.positions.current(&stream.key).cloned()
@@ -246,16 +294,21 @@ impl OpenFiles {
     }
 
     /// Completes the position of a file of which nothing was read yet.
-    fn prepare_new(&mut self, inode: Inode, key: Id, keys: &Keys, skip: Option<Skip>, survey: &Survey) {
-        if let Some(Skip { end, reason }) = skip.filter(|skip| skip.end != Some(0)) {
-            let is_ended = end.is_none();
-            let end = end.unwrap_or(survey.size);
+    fn prepare_new(&mut self, inode: Inode, key: Id, findings: &Findings) {
+        let Findings { keys, survey, .. } = findings;
+        if let Some(Skip { extent, reason }) = findings.skip
+            && extent != Extent::Before(0)
+        {
+            let end = match extent {
+                Extent::Before(end) => end,
+                Extent::WholeArchive => survey.size,
+            };
             *self.dropped.entry(reason).or_default() += end;
             self.positions.change(&key, |position| {
                 position.skipped(end);
                 position.end = end;
                 position.highest_read = end;
-                position.ended = is_ended;
+                position.ended = extent == Extent::WholeArchive;
             });
         }
         if !keys.is_unique {
@@ -274,8 +327,8 @@ impl OpenFiles {
         };
         Keys {
             content: id_of(&[set, b"\0", &head.line]),
-            own: file.location.id(&head.line),
-            early: file.location.id(b""),
+            location_and_line: file.location.id(&head.line),
+            location_only: file.location.id(b""),
             is_unique: self.is_of_container(file) && head.has_timestamp() && head.is_complete(),
         }
     }
@@ -293,47 +346,33 @@ impl OpenFiles {
     /// rotation.
     fn candidates(&self, file: &TailedFile, keys: &Keys, now: Now) -> Vec<Id> {
         let alike = self.positions.with_content(&keys.content).take(ALIKE_MAX);
-        let others = alike.filter(|(key, _)| ![keys.own, keys.early].contains(key));
+        let others = alike.filter(|(key, _)| ![keys.location_and_line, keys.location_only].contains(key));
         let (related, unrelated): (Vec<_>, Vec<_>) = others.partition(|(_, other)| is_related(file, other, now));
         // An open file may still be truncated.
         let open = unrelated.into_iter().filter(|(key, _)| self.has_open_holder(key));
         related.into_iter().chain(open).map(|(key, _)| key).take(CANDIDATES_MAX).collect()
     }
 
-    /// Assigns a position to a file that has none, and returns its key. Returns `None` if the file has to wait.
-    fn assign(&mut self, verdict: Verdict, keys: &Keys, head: &Head, survey: &Survey, now: Now) -> Option<Id> {
-        // `key` is where the position is stored. The gateway knows the content by `id` and `generation`.
+    /// Returns the key for a file that has no position, and a position at its beginning with an unused generation.
+    fn fresh_position(&self, keys: &Keys, head: &Head) -> (Id, FilePosition) {
         let (key, id) = if keys.is_unique && self.positions.get(&keys.content).is_none() {
             (keys.content, keys.content)
         } else if head.is_complete() {
-            (keys.own, keys.own)
+            (keys.location_and_line, keys.location_and_line)
         } else {
-            (keys.early, keys.own)
+            (keys.location_only, keys.location_and_line)
         };
-        let generation = [key, id].iter().map(|key| self.positions.next_generation(key)).max().unwrap_or(0);
-        let fresh = FilePosition { id, generation, ..FilePosition::default() };
+        // Earlier content with this `id` may have been stored under either of the two.
+        let generation = self.positions.next_generation(&key).max(self.positions.next_generation(&id));
+        (key, FilePosition { id, generation, ..FilePosition::default() })
+    }
 
-        match verdict {
-            Verdict::Wait => return None,
-            Verdict::Continues(other) => self.transfer(other, key),
-            Verdict::Duplicate => {
-                let end = survey.size;
-                let copy = FilePosition { end, sent_end: end, highest_read: end, ended: true, is_copy: true, ..fresh };
-                self.positions.put(key, copy);
-            }
-            Verdict::New => {
-                self.positions.put(key, FilePosition { seen: now.wall_s(), ..fresh });
-                // After a restart, bytes of a generation that was never saved would be mistaken for the old ones.
-                if generation > 0
-                    && let Err(error) = self.positions.save()
-                {
-                    tracing::error!(%error, "failed to save the read positions; postponing a rewritten log file");
-                    self.positions.take(&key);
-                    return None;
-                }
-            }
-        }
-        Some(key)
+    /// Stores the position of new content, and saves it at once unless it is the first generation. After a restart,
+    /// bytes of a generation that was never saved would be mistaken for the old ones.
+    fn store_new(&mut self, key: Id, position: FilePosition) -> io::Result<()> {
+        let is_first_generation = position.generation == 0;
+        self.positions.put(key, position);
+        if is_first_generation { Ok(()) } else { self.positions.save() }
     }
 
     /// Decides whether a file is a copy of the content of one of the positions `others`.
@@ -356,28 +395,14 @@ impl OpenFiles {
             } else if holder.is_none() && !other.is_copy {
                 orphans.push((key, other));
             } else if other.fits(survey) && other.sent_end == survey.size {
+                // The same content was sent in full. Its file is closed, or was itself a copy.
                 // Until its bytes are durable, the copy is needed in case the original is truncated.
                 let is_needed = other.end < other.sent_end && !self.is_of_container(file);
                 return if is_needed { Verdict::Wait } else { Verdict::Duplicate };
             }
         }
 
-        let fitting = orphans.iter().filter(|(_, other)| other.fits(survey));
-        if let Some((key, _)) = fitting.max_by_key(|(_, other)| other.highest_read) {
-            return Verdict::Continues(*key);
-        }
-
-        // The tail hash is unknown for a copy that is shorter than the position. This happens if lines were written
-        // between copy and truncation, or if a `.gz` file is truncated.
-        let is_container_archive = keys.is_unique && file.compressed.is_some();
-        for (key, other) in orphans {
-            let is_expected =
-                other.was_truncated_within(TRUNCATED_S, now.wall_s()) && is_named_after(&file.path, &other.path);
-            if survey.size < other.highest_read && (is_expected || is_container_archive) {
-                return Verdict::Continues(key);
-            }
-        }
-        Verdict::New
+        compare_orphans(file, keys, orphans, survey, now)
     }
 
     /// Compares a file with one that is being read. Returns `None` if it is not a copy of that file.
@@ -414,14 +439,14 @@ impl OpenFiles {
         if can_wait && may_be_copying { Some(Verdict::Wait) } else { None }
     }
 
-    /// Continues reading at the position `ids.key`, if there is anything to read.
-    fn begin(&mut self, inode: Inode, ids: ResumeIds, head: Head, survey: &Survey, sink: &dyn LogSink, now: Now) {
-        let ResumeIds { key, content } = ids;
+    /// Continues reading at the position `key`, if there is anything to read.
+    fn begin(&mut self, inode: Inode, key: Id, findings: Findings, sink: &dyn LogSink, now: Now) {
+        let Findings { head, keys, survey, .. } = findings;
         let Some(mut position) = self.positions.get(&key).cloned() else { return };
         let file = &self.open[&inode];
         if position.highest_read > survey.size {
-            // Offsets beyond its end are already used for other bytes, so the file must not be read further if it
-            // grows.
+            // The file is a copy that lacks the end of its original. The gateway may have bytes at those offsets, so
+            // the position must no longer fit if this file grows.
             position.highest_read = survey.size;
             position.is_copy = true;
             position.end = position.end.min(survey.size);
@@ -432,7 +457,7 @@ impl OpenFiles {
         let tail = tail_at(position.sent_end);
         let is_over = position.ended && position.end == survey.size;
         position.tail = Some(tail_at(position.highest_read));
-        position.content = Some(content);
+        position.content = Some(keys.content);
         position.ended = is_over;
         position.path = file.path.clone();
         position.seen = now.wall_s();
@@ -443,16 +468,18 @@ impl OpenFiles {
             return;
         }
 
-        // A container's log can lose its end in a power cut too, and then get other lines at the same offsets.
-        if self.positions.renew_if_in_doubt(&key) {
+        // After a power cut, a position is in doubt: its file may have lost bytes that were sent, and may get others at
+        // the same offsets. That holds for a container's log too. Nothing is sent until the new generation is saved.
+        let has_new_generation = self.positions.renew_if_in_doubt(&key);
+        if has_new_generation {
             self.unsaved.insert(inode);
             self.needs_save = true;
         }
         self.open_stream(inode, key, head, tail, sink);
     }
 
-    /// Moves a position to another key because its file has new content. See [`FilePosition::truncated`] for
-    /// `truncated`.
+    /// Moves a position to a spare key because its file has new content. `truncated` is the file's modification time in
+    /// Unix nanoseconds, if it was seen to be truncated.
     pub(super) fn retire(&mut self, key: Id, truncated: Option<u64>) {
         /// The number of earlier generations that are remembered per file and first line.
         const KEPT: u32 = 4;
@@ -470,6 +497,32 @@ impl OpenFiles {
         self.unacked.moved(&position, to);
         self.positions.put(to, position);
     }
+}
+
+/// Decides whether a file continues one of these positions, whose own files are gone or were rewritten.
+fn compare_orphans(
+    file: &TailedFile,
+    keys: &Keys,
+    orphans: Vec<(Id, &FilePosition)>,
+    survey: &Survey,
+    now: Now,
+) -> Verdict {
+    let fitting = orphans.iter().filter(|(_, other)| other.fits(survey));
+    if let Some((key, _)) = fitting.max_by_key(|(_, other)| other.highest_read) {
+        return Verdict::Continues(*key);
+    }
+
+    // The tail hash is unknown for a copy that is shorter than the position. This happens if lines were written
+    // between copy and truncation, or if a `.gz` file is truncated.
+    let is_container_archive = keys.is_unique && file.compressed.is_some();
+    for (key, other) in orphans {
+        let is_expected =
+            other.was_truncated_within(TRUNCATED_S, now.wall_s()) && is_named_after(&file.path, &other.path);
+        if survey.size < other.highest_read && (is_expected || is_container_archive) {
+            return Verdict::Continues(key);
+        }
+    }
+    Verdict::New
 }
 
 /// Returns whether there is evidence that `file` was created from the file of position `other`.

@@ -21,10 +21,16 @@ use std::io;
 /// The beginning of a file that is not read.
 #[derive(Clone, Copy)]
 pub(super) struct Skip {
-    /// The offset of the first byte to read. It is `None` for an archive, which is skipped as a whole.
-    pub(super) end: Option<u64>,
+    pub(super) extent: Extent,
     /// The label under which the bytes are counted.
     pub(super) reason: &'static str,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Extent {
+    /// The bytes before this offset.
+    Before(u64),
+    WholeArchive,
 }
 
 impl OpenFiles {
@@ -41,12 +47,12 @@ impl OpenFiles {
         self.register_new_sets();
 
         for found in &scanned.files {
-            if found.size == 0 || !is_within_any(&self.unlisted, found.place, &found.path) {
+            if found.len == 0 || !is_within_any(&self.unlisted, found.place, &found.path) {
                 continue;
             }
             let inode = found.location.inode();
             if !self.open.contains_key(&inode) && !self.closed.contains_key(&inode) {
-                self.positions.first_sizes.entry(found.location.id(b"")).or_insert(found.size);
+                self.positions.first_sizes.entry(found.location.id(b"")).or_insert(found.len);
                 self.needs_save = true;
             }
         }
@@ -80,7 +86,7 @@ impl OpenFiles {
             None => return Ok(None),
         };
         if file.compressed.is_some() {
-            return Ok(Some(Skip { end: None, reason }));
+            return Ok(Some(Skip { extent: Extent::WholeArchive, reason }));
         }
 
         // `size` and `len` are sizes on disk, but offsets exclude leading NUL bytes.
@@ -90,7 +96,7 @@ impl OpenFiles {
             // The writer may be in the middle of a line, which is then read as a whole.
             end = file.line_start(head, end)?;
         }
-        Ok(Some(Skip { end: Some(end), reason }))
+        Ok(Some(Skip { extent: Extent::Before(end), reason }))
     }
 }
 
