@@ -51,7 +51,7 @@ pub(crate) fn complete(conversion: &mut Conversion) {
     report_missing_ends(conversion);
     let is_in_chart = conversion.is_in_chart();
     add_required_sections(&mut conversion.graph, is_in_chart);
-    list_pod_attributes(&mut conversion.graph, is_in_chart);
+    list_pod_attributes(conversion, is_in_chart);
     if !conversion.is_from_kubernetes && !is_in_chart {
         open_web_ui(&mut conversion.graph);
     }
@@ -126,7 +126,14 @@ fn add_required_sections(graph: &mut Graph, is_in_chart: bool) {
 }
 
 /// Gives OTLP records the attributes of their pods that they got before, and no others.
-fn list_pod_attributes(graph: &mut Graph, is_in_chart: bool) {
+fn list_pod_attributes(conversion: &mut Conversion, is_in_chart: bool) {
+    let graph = &mut conversion.graph;
+    if is_in_chart && graph.kubernetes.is_none() {
+        let what = "the chart lets the new pods list and watch the pods of all namespaces, which the old configuration \
+            did not use";
+        let fix = "set `config.kubernetes` to `null` if they must not";
+        conversion.report.add(ItemStatus::Changed, Default::default(), "values", what, fix);
+    }
     if !graph.sources.has(SourceKind::Otlp) || graph.kubernetes.is_none() && !is_in_chart {
         return;
     }

@@ -11,6 +11,10 @@ collector:
           - source_labels: [ __meta_filepath ]
             target_label: filename
             replacement: "/var/log/pods/$1"
+          - source_labels: [ __meta_filepath ]
+            # the old `__path__` missed static pods, such as etcd; delete this rule to read them
+            regex: "[^/]+_[0-9a-f]{32}/.+"
+            action: drop
           - source_labels: [ __meta_kubernetes_namespace ]
             target_label: namespace
           - source_labels: [ __meta_kubernetes_pod_name ]

@@ -184,3 +184,35 @@ fn the_label_stream_is_dropped_if_no_line_keeps_it() {
     let of_some = r#"match: { selector: '{app="a"}', stages: [ labeldrop: [ stream ] ] }"#;
     check(&old(of_some), &["labels: [ stream ]"], &["`stream` is kept"]);
 }
+
+fn path_rule(label: &str, path: &str) -> String {
+    format!(
+        "rule {{\nsource_labels = [\"__meta_kubernetes_pod_{label}\", \"__meta_kubernetes_pod_container_name\"]\n\
+         separator = \"/\"\nregex = \"(.+/.+)\"\ntarget_label = \"__path__\"\n\
+         replacement = \"/var/log/pods/{path}/*.log\"\n}}\n"
+    )
+}
+
+#[test]
+fn static_pods_are_read_only_if_the_old_path_found_them() {
+    let dropped = "_[0-9a-f]{32}/.+ action: drop";
+    let by_uid = path_rule("uid", "*$1");
+    check(&alloy("file", &by_uid), &[dropped], &[]);
+
+    let also_by_hash = format!("{by_uid}{}", path_rule("annotation_kubernetes_io_config_hash", "*$1"));
+    for text in [alloy("file", &also_by_hash), alloy("file", ""), alloy("kubernetes", &by_uid)] {
+        assert!(!check(&text, &[], &[]).contains(dropped), "{text}");
+    }
+}
+
+#[test]
+fn a_path_that_finds_fewer_or_more_containers_than_its_own_is_reported() {
+    for namespace in ["shop", "bank", "prod"] {
+        let text = alloy("file", &path_rule("uid", &format!("{namespace}_*$1")));
+        check(&text, &[], &["nothing was collected, but the result collects it"]);
+    }
+    for (path, finds_others) in [("*$1", false), ("*/*", true)] {
+        let report = super::alloy(&alloy("file", &path_rule("uid", path))).report;
+        assert_eq!(report.contains("also matched the files of others"), finds_others, "{report}");
+    }
+}

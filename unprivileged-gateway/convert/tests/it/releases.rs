@@ -198,3 +198,26 @@ metadata: { name: otel-metrics }
 spec: { selector: { app: a }, ports: [ { port: 12345 } ] }";
     check(&format!("{config}{monitoring}{objects}"), &wanted, &[]);
 }
+
+#[test]
+fn new_ports_and_rights_are_reported() {
+    let report = super::alloy(&values(OTLP, "mounts: { varlog: true }", "")).report;
+    assert_in(&report, &["ports of the receivers: 4317", "watch the pods", "lacked: writing to `/var/lib/bulkhead`"]);
+
+    let keys = "extraPorts: [ { name: a, port: 4317 } ], securityContext: { capabilities: { drop: [ SETUID ] } }";
+    let report = super::alloy(&values(OTLP, keys, "")).report;
+    assert_in(&report, &["lacked: SETUID, directories"]);
+    assert!(!report.contains("ports of the receivers"), "{report}");
+}
+
+#[test]
+fn pod_logs_are_still_read_on_nodes_with_docker() {
+    let promtail = "config: { clients: [ url: 'http://l/push' ] }";
+    let result = check(promtail, &["linkRoots: [ /var/lib/docker/containers ]"], &[]);
+    assert!(!result.contains("extraVolume"), "{result}");
+    assert_in(&super::alloy(promtail).report, &["lacked: CHOWN, SETGID, SETPCAP, SETUID"]);
+
+    let through_api = values(&format!("{}{LOKI}", super::switching::PODS), "", "");
+    assert_in(&super::alloy(&through_api).report, &["whose runtime is Docker"]);
+    assert!(!check(&values(OTLP, "mounts: { dockercontainers: true }", ""), &[], &[]).contains("linkRoots"));
+}

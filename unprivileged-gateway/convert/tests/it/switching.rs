@@ -6,7 +6,7 @@ use super::parts::assert_in;
 use convert::{Converted, Input, SourceFormat, Surroundings, convert_with};
 
 const CLIENT: &str = "clients: [ { url: 'http://l' } ]\n";
-const PODS: &str = "discovery.kubernetes \"p\" { role = \"pod\" }\nloki.source.kubernetes \"p\" {\n\
+pub(crate) const PODS: &str = "discovery.kubernetes \"p\" { role = \"pod\" }\nloki.source.kubernetes \"p\" {\n\
     targets = discovery.kubernetes.p.targets\nforward_to = [loki.write.l.receiver]\n}\n";
 const EVENTS: &str = "loki.source.kubernetes_events \"e\" { forward_to = [loki.write.l.receiver] }\n";
 

@@ -72,6 +72,10 @@ logs:
       - source_labels: [ __meta_filepath ]
         target_label: filename
         replacement: "/var/log/pods/$1"
+      - source_labels: [ __meta_filepath ]
+        # the old `__path__` missed static pods, such as etcd; delete this rule to read them
+        regex: "[^/]+_[0-9a-f]{32}/.+"
+        action: drop
 
 process:
   # job ledger

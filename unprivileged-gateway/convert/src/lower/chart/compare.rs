@@ -25,6 +25,9 @@ collector:
 ";
 
 const NODE_DIRECTORIES: &str = "directories of the node";
+const NODE_STORAGE: &str = "writing to `/var/lib/bulkhead`";
+/// A node agent starts with these capabilities. Any container has them unless it drops them.
+const START_CAPABILITIES: [&str; 4] = ["CHOWN", "SETGID", "SETPCAP", "SETUID"];
 const PROFILER_PRIVILEGES: [&str; 4] = ["hostPID", "BPF", "PERFMON", "SYS_PTRACE"];
 
 type Names = BTreeSet<String>;
@@ -33,6 +36,8 @@ type Names = BTreeSet<String>;
 pub(super) struct Deployment {
     listening_ports: Names,
     service_ports: Names,
+    /// The ports of receivers that our chart adds to a former Service of the type ClusterIP.
+    added_service_ports: Names,
     service_types: Names,
     host_ports: Names,
     ingress_hosts: Names,
@@ -82,6 +87,10 @@ impl Deployment {
                 add_listening_ports(receivers, &mut new.listening_ports);
             }
             new.add_service(text(workload, "formerService/spec/type"), list(workload, "formerService/spec/ports"));
+            let is_internal = text(workload, "formerService/spec/type").is_none_or(|kind| kind == "ClusterIP");
+            if is_internal && text(workload, "formerService/name").is_some() {
+                new.added_service_ports = &new.listening_ports - &new.service_ports;
+            }
             if is_on(workload, "service/hostPorts") {
                 new.host_ports = new.listening_ports.clone();
             }
@@ -96,7 +105,8 @@ impl Deployment {
             }
         }
         if is_on(values, "collector/enabled") {
-            new.privileges.insert(NODE_DIRECTORIES.to_owned());
+            new.privileges.extend([NODE_DIRECTORIES, NODE_STORAGE].map(str::to_owned));
+            new.privileges.extend(START_CAPABILITIES.map(str::to_owned));
             new.takes_profiles = block(values, "collector/config/profiles/cpu").is_some();
         }
         if new.takes_profiles {
@@ -146,6 +156,11 @@ pub(super) fn report(conversion: &mut Conversion, part: SourceSection<'_>, old: 
             conversion.lost(part, part.at, what, fix);
         }
     }
+    if !new.added_service_ports.is_empty() {
+        let what =
+            format!("the old Service also gets these ports of the receivers: {}", listed(&new.added_service_ports));
+        conversion.changed(part, what, "limit the senders with `networkPolicy.producers`");
+    }
     for kind in new.service_types.difference(&old.service_types) {
         let what = format!("the type of the Service changes from {} to {kind}", listed(&old.service_types));
         conversion.lost(part, part.at, what, "correct `formerService.spec.type`");
@@ -155,6 +170,19 @@ pub(super) fn report(conversion: &mut Conversion, part: SourceSection<'_>, old: 
     {
         let what = format!("the replicas change from {before} to {after}");
         conversion.lost(part, part.at, what, "correct `gateway.replicas` and `gateway.autoscaling`");
+    }
+
+    let has_read_through_api = !old.privileges.contains(NODE_DIRECTORIES);
+    if has_read_through_api
+        && is_on(&values, "collector/enabled")
+        && block(&values, "collector/config/logs/pods").is_some()
+    {
+        let what = "on a node whose runtime is Docker, the logs of pods lie in a directory that is not mounted";
+        conversion.changed(
+            part,
+            what,
+            "for such nodes, set `collector.probe.linkRoots: [ /var/lib/docker/containers ]`",
+        );
     }
 
     let gained = &new.privileges - &old.privileges;
@@ -185,6 +213,10 @@ fn describe_autoscaling([min, max, cpu, memory]: [String; 4]) -> String {
 
 fn old_privileges(values: &Body, alloy: &Body) -> Names {
     let mut privileges = texts(alloy, "securityContext/capabilities/add");
+    let dropped = texts(alloy, "securityContext/capabilities/drop");
+    if !dropped.iter().any(|name| name.eq_ignore_ascii_case("all")) {
+        privileges.extend(&Names::from(START_CAPABILITIES.map(str::to_owned)) - &dropped);
+    }
     if is_on(alloy, "securityContext/privileged") {
         privileges.extend(["BPF", "PERFMON", "SYS_PTRACE"].map(str::to_owned));
     }
@@ -284,7 +316,7 @@ mod tests {
         let expected = [
             "the hosts of the Ingress change from a to none",
             "the node agents get privileges that the old pods lacked: BPF, PERFMON, SYS_PTRACE, \
-                directories of the node, hostPID",
+                directories of the node, hostPID, writing to `/var/lib/bulkhead`",
             "the ports of the Service change from 55680 to 4317",
             "the ports of the receivers change from 4317 to 4317, 4318",
             "the ports on the node change from 4317 to none",

@@ -46,7 +46,7 @@ const AUTOSCALING: [(&str, &str, u32); 4] = [
 const RENAME: &str = "change the queries, alerts and scripts that use the old names";
 
 /// The keys that only say how Alloy itself is run. The gateway's chart has its own.
-const UNNEEDED: [&str; 29] = [
+const UNNEEDED: [&str; 31] = [
     "hostPID",
     "configMap",
     "clustering",
@@ -54,6 +54,8 @@ const UNNEEDED: [&str; 29] = [
     "securityContext",
     "livenessProbe",
     "readinessProbe",
+    "initialDelaySeconds",
+    "timeoutSeconds",
     "lifecycle",
     "mode",
     "stabilityLevel",

@@ -9,8 +9,10 @@ use crate::read::wrapped::{find, list};
 use crate::value::Value;
 use crate::yaml_output::{Map, Yaml};
 
+/// Docker keeps the logs here, and the files of pods are links to them.
+const DOCKER_LOGS: &str = "/var/lib/docker/containers";
 /// The keys below `alloy.mounts` that mount a directory of the node at the same path.
-const NAMED_MOUNTS: [(&str, &str); 2] = [("varlog", "/var/log"), ("dockercontainers", "/var/lib/docker/containers")];
+const NAMED_MOUNTS: [(&str, &str); 2] = [("varlog", "/var/log"), ("dockercontainers", DOCKER_LOGS)];
 
 /// `out` must have the workload's `config` already.
 pub(super) fn convert(conversion: &mut Conversion, old: OldValues<'_>, files: &ProbeFiles, out: &mut Map) {
@@ -66,9 +68,11 @@ fn volumes(conversion: &mut Conversion, old: OldValues<'_>, files: &ProbeFiles, 
     };
     let text = |map: &Map, key: &str| map.get(key).and_then(Yaml::plain).unwrap_or_default().to_owned();
     let (mut mounts, mut volumes) = (maps(alloy, "mounts/extra"), maps(controller, "volumes/extra"));
+    let reads_pods = out.map(&["config", "logs", "pods"]).is_some();
     for (key, path) in NAMED_MOUNTS {
         let is_on = find(alloy.body, &format!("mounts/{key}")).is_some_and(|it| it.value == Value::Bool(true));
-        if is_on && files.patterns().any(|pattern| mentions(pattern, path)) {
+        let is_read = files.patterns().any(|pattern| mentions(pattern, path)) || (reads_pods && path == DOCKER_LOGS);
+        if is_on && is_read {
             let (mut mount, mut volume) = (Map::default(), Map::default());
             mount.put("name", Yaml::text(key));
             mount.put("mountPath", Yaml::text(path));
@@ -89,12 +93,19 @@ fn volumes(conversion: &mut Conversion, old: OldValues<'_>, files: &ProbeFiles, 
     let mut unused = Vec::new();
     for volume in volumes {
         let host_path = volume.map(&["hostPath"]).map(|it| text(it, "path"));
+        let has_pod_logs = reads_pods && host_path.as_deref().is_some_and(is_docker_logs);
+        if has_pod_logs {
+            // The chart mounts each of these roots for the probe.
+            out.at(&["probe"]).put("linkRoots", Yaml::List(vec![Yaml::text(DOCKER_LOGS)]));
+        }
+
         let mut is_mounted = false;
         for mut mount in mounts.iter().filter(|mount| mount.get("name") == volume.get("name")).cloned() {
             let path = text(&mount, "mountPath");
             let list_at: &[&str] = match host_path {
                 // The volume of Alloy's own storage is replaced by that of the chart.
                 _ if mount.get("mountPath") == storage.as_ref() => continue,
+                _ if has_pod_logs && is_docker_logs(&path) => continue,
                 _ if files.patterns().any(|pattern| mentions(pattern, &path)) => &["probe"],
                 None => &[],
                 Some(_) if mentions(&config, &path) => &[],
@@ -107,7 +118,7 @@ fn volumes(conversion: &mut Conversion, old: OldValues<'_>, files: &ProbeFiles, 
 
         if is_mounted {
             out.extend("extraVolumes", vec![volume.into()]);
-        } else {
+        } else if !has_pod_logs {
             unused.extend(host_path);
         }
     }
@@ -129,6 +140,10 @@ fn volumes(conversion: &mut Conversion, old: OldValues<'_>, files: &ProbeFiles, 
             format!("these paths of the node are not mounted, because nothing reads them: `{}`", unused.join("`, `"));
         conversion.changed(controller, what, "");
     }
+}
+
+fn is_docker_logs(path: &str) -> bool {
+    path.trim_end_matches('/') == DOCKER_LOGS
 }
 
 /// Whether a text has this path, or one below it.

@@ -40,7 +40,7 @@ pub(super) const PROMTAIL_KEYS: [(&str, &str); 4] = [
 /// What Promtail's chart deploys by default, in the form of Alloy's values.
 pub(super) const PROMTAIL_DEPLOYMENT: &str = "
 nameOverride: promtail
-alloy: { mounts: { dockercontainers: true } }
+alloy: { mounts: { dockercontainers: true }, securityContext: { capabilities: { drop: [ ALL ] } } }
 controller:
   tolerations:
     - { key: node-role.kubernetes.io/master, operator: Exists, effect: NoSchedule }
@@ -71,6 +71,10 @@ pub(super) fn of_collector(at: Position, values: &Body) -> Body {
     let is_daemon_set = find(values, "mode").and_then(text) == Some("daemonset");
     if is_daemon_set {
         put(&mut out, "service/internalTrafficPolicy", at, word("Local"));
+    }
+
+    if find(values, "presets/logsCollection/enabled").is_some_and(|it| it.value == Value::Bool(true)) {
+        put(&mut out, "alloy/mounts/dockercontainers", at, Value::Bool(true));
     }
 
     let mut ports = Vec::new();

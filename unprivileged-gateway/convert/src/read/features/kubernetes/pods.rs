@@ -53,8 +53,11 @@ pub(crate) fn for_logs(
 ) {
     let (namespaces, mut all) = discovery(conversion, found);
     let losses = conversion.report.losses_reported;
-    let own = copied(conversion, rules, reader == Reader::Files);
+    let mut own = copied(conversion, rules, reader == Reader::Files);
     if conversion.report.losses_reported == losses {
+        if reader == Reader::Files && compare::path_misses_static_pods(conversion, rules) {
+            own.insert(0, without_static_pods());
+        }
         let consumer = if reader == Reader::Api { Consumer::Api(part.id) } else { Consumer::Files };
         compare::rules(conversion, part, consumer, rules, &with_labels_of(reader, part.id, own.clone()));
     }
@@ -66,6 +69,15 @@ pub(crate) fn for_logs(
         rules: all,
         ..Selection::all(part, reader)
     });
+}
+
+/// Returns a rule that drops static pods. It tests their directory, so that no line has to wait for the Kubernetes API.
+fn without_static_pods() -> Yaml {
+    let mut rule = relabel::filter(false, &["__meta_filepath"], "[^/]+_[0-9a-f]{32}/.+");
+    if let Yaml::Map(keys) = &mut rule {
+        keys.note("regex", "the old `__path__` missed static pods, such as etcd; delete this rule to read them");
+    }
+    rule
 }
 
 /// Returns the rules that select and label the containers of the pod discovery `found`.

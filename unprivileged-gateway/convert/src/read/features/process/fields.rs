@@ -164,6 +164,11 @@ fn parse(conversion: &mut Conversion, part: SourceSection<'_>, kind: &str, conte
             conversion.changed(part, what, "check that the expression still matches");
         }
     }
+    if format == Format::Logfmt {
+        let what = "logfmt is also read after a syntax error in the line, and of a repeated key the first value counts \
+            instead of the last";
+        conversion.changed(part, what, "");
+    }
     let is_json = format == Format::Json;
     let parser = Some(context.pipeline.parse(format, from.as_ref())?);
     let are_labels = conversion.flag(part, "labels_from_groups") == Some(true);

@@ -17,6 +17,10 @@ const ANY: &str = "\u{1}";
 const EXAMPLE_BYTES_MAX: usize = 256;
 const UID: &str = "0a1b-2c3d";
 const CONTAINER_ID: &str = "4e5f";
+/// A static pod has this hash in two annotations, and in the name of its directory instead of its UID.
+const STATIC_HASH: &str = "0123456789abcdef0123456789abcdef";
+const HASH_LABELS: [&str; 2] =
+    ["pod_annotation_kubernetes_io_config_hash", "pod_annotation_kubernetes_io_config_mirror"];
 
 /// The meta labels of a container before any rule has added to them, without their prefix.
 const PLAIN: [(&str, &str); 14] = [
@@ -36,13 +40,8 @@ const PLAIN: [(&str, &str); 14] = [
     ("pod_container_port_protocol", "TCP"),
 ];
 
-/// The meta labels that no example changes. The directory of a static pod is named after the last two.
-const FIXED: [(&str, &str); 4] = [
-    ("pod_uid", UID),
-    ("pod_container_id", "containerd://4e5f"),
-    ("pod_annotation_kubernetes_io_config_hash", UID),
-    ("pod_annotation_kubernetes_io_config_mirror", UID),
-];
+/// The meta labels that no example changes.
+const FIXED: [&str; 2] = ["pod_uid", "pod_container_id"];
 
 pub(super) struct Container {
     /// Its name in a sentence of the report.
@@ -64,7 +63,25 @@ impl Container {
     /// Returns the path of its log below `/var/log/pods`.
     pub(super) fn file_path(&self) -> String {
         let [namespace, pod, container] = self.names();
-        format!("{namespace}_{pod}_{UID}/{container}/0.log")
+        let id = if self.labels.values().any(|value| value == STATIC_HASH) { STATIC_HASH } else { UID };
+        format!("{namespace}_{pod}_{id}/{container}/0.log")
+    }
+
+    /// Returns the logs of another container in its pod, and of a container with its name in another pod.
+    pub(super) fn log_files_of_others(&self) -> [String; 4] {
+        let [namespace, pod, container] = self.names();
+        [
+            format!("/var/log/pods/{namespace}_{pod}_{UID}/other/0.log"),
+            format!("/var/log/pods/{namespace}_other_9f-9f/{container}/0.log"),
+            format!("/var/log/containers/{pod}_{namespace}_other-9f.log"),
+            format!("/var/log/containers/other_{namespace}_{container}-9f.log"),
+        ]
+    }
+
+    pub(super) fn in_static_pod(&self) -> Container {
+        let mut labels = self.labels.clone();
+        make_static(&mut labels);
+        Container { description: "a static pod".to_owned(), labels }
     }
 
     /// Returns the paths under which a node may have its log.
@@ -78,9 +95,10 @@ impl Container {
     }
 }
 
-/// Returns four general containers, and one for each rule that needs other labels to match.
+/// Returns six general containers, and one for each rule that needs other labels to match.
 pub(super) fn made_up(rules: &[Rule]) -> Vec<Container> {
-    let mut plain: LabelSet = PLAIN.map(|(name, value)| (format!("{META_PREFIX}{name}"), value.to_owned())).into();
+    let mut plain = LabelSet::new();
+    insert_all(&mut plain, PLAIN);
     plain.insert("__address__".to_owned(), "10.0.0.1:8".to_owned());
     let selected = matching(plain.clone(), rules, |_, rule| rule.action == Action::Keep);
     let complete = matching(selected.clone(), rules, |_, rule| rule.action != Action::Drop);
@@ -89,11 +107,21 @@ pub(super) fn made_up(rules: &[Rule]) -> Vec<Container> {
     without_port.retain(|name, _| !name.contains("_container_port_"));
     without_port.insert("__address__".to_owned(), "10.0.0.1".to_owned());
 
+    // A path may happen to contain the names of the plain container.
+    let mut renamed = plain.clone();
+    insert_all(&mut renamed, [("namespace", "bank"), ("pod_name", "db-1"), ("pod_container_name", "sql")]);
+    let renamed = matching(renamed, rules, |_, rule| rule.action == Action::Keep);
+
+    let mut of_static_pod = selected.clone();
+    make_static(&mut of_static_pod);
+
     let mut all = vec![
         ("a pod without labels and annotations".to_owned(), plain),
         ("a pod with only what the `keep` rules demand".to_owned(), selected.clone()),
         ("a container without a port".to_owned(), without_port),
         ("a pod with all that the rules read".to_owned(), complete),
+        ("a pod with other names".to_owned(), renamed),
+        ("a static pod".to_owned(), of_static_pod),
     ];
     for number in 0..rules.len() {
         let labels = matching(selected.clone(), rules, |at, _| at == number);
@@ -102,6 +130,14 @@ pub(super) fn made_up(rules: &[Rule]) -> Vec<Container> {
         }
     }
     all.into_iter().map(|(description, labels)| Container { description, labels }).collect()
+}
+
+fn insert_all<const N: usize>(labels: &mut LabelSet, without_prefix: [(&str, &str); N]) {
+    labels.extend(without_prefix.map(|(name, value)| (format!("{META_PREFIX}{name}"), value.to_owned())));
+}
+
+fn make_static(labels: &mut LabelSet) {
+    insert_all(labels, HASH_LABELS.map(|name| (name, STATIC_HASH)));
 }
 
 /// Sets the meta labels that the chosen rules read to values that their expressions match.
@@ -129,15 +165,15 @@ fn set(labels: &mut LabelSet, name: &str, example: &str) {
     let is_always_set = PLAIN.iter().any(|(plain, _)| *plain == short);
     let already_matches = example == ANY && labels.contains_key(name);
     let is_impossible = example.is_empty() && is_always_set;
-    if already_matches || is_impossible {
+    if already_matches || is_impossible || FIXED.contains(&short) {
         return;
     }
 
-    let value = match FIXED.iter().find(|(fixed, _)| *fixed == short) {
-        Some((_, value)) => (*value).to_owned(),
-        None => example.replace(ANY, "x"),
-    };
-    labels.insert(name.to_owned(), value);
+    if HASH_LABELS.contains(&short) {
+        make_static(labels);
+    } else {
+        labels.insert(name.to_owned(), example.replace(ANY, "x"));
+    }
 }
 
 /// Returns the label from which earlier rules have copied this one.

@@ -60,6 +60,27 @@ pub(crate) fn rules(
     }
 }
 
+/// Whether the `old` rules write a path that finds the log of an ordinary pod, but not that of a static one.
+pub(super) fn path_misses_static_pods(conversion: &Conversion, old: &[SourceSection<'_>]) -> bool {
+    if conversion.compared_steps + old.len().pow(2) > STEPS_MAX {
+        return false;
+    }
+    let mut old: Vec<Rule> = old.iter().map(|rule| old_rule(rule.body)).collect();
+    old.retain(|rule| !FILTERS.contains(&rule.action));
+    let Ok(rules) = Rules::new(&old) else { return false };
+
+    containers::made_up(&old).iter().any(|container| {
+        Consumer::Files.in_old_program(container, &rules).is_some()
+            && Consumer::Files.in_old_program(&container.in_static_pod(), &rules).is_none()
+    })
+}
+
+fn path_finds_other_containers(container: &Container, rules: &Rules) -> bool {
+    let Some(labels) = applied(rules, &container.labels) else { return false };
+    let Some(pattern) = labels.get(PATH) else { return false };
+    container.log_files_of_others().iter().any(|file| matches_glob(pattern, file))
+}
+
 fn without_shared_filters(rules: &[Rule], other_side: &[Rule]) -> Vec<Rule> {
     let is_shared_filter = |rule: &Rule| FILTERS.contains(&rule.action) && other_side.contains(rule);
     rules.iter().filter(|rule| !is_shared_filter(rule)).cloned().collect()
@@ -77,6 +98,12 @@ fn report_differences(
 ) -> bool {
     const FIX: &str = "correct the rules in `relabel`, and try them with `gateway test`";
     let (Ok(old), Ok(new)) = (Rules::new(old), Rules::new(new)) else { return false };
+
+    if matches!(consumer, Consumer::Files) && containers.iter().any(|it| path_finds_other_containers(it, &old)) {
+        let what = "a container's `__path__` also matched the files of others, whose lines got its labels; each line \
+            now arrives once with its own labels, and only if the rules keep its own container";
+        conversion.changed(part, what, "");
+    }
 
     let mut reported = BTreeSet::new();
     let mut is_any_selected = false;
