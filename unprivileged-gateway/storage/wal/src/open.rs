@@ -13,7 +13,7 @@ use crate::commit::{AbortOnPanic, is_full, segment_header};
 use crate::disk::{Disk, DiskFile};
 use crate::group::{CommitGroup, RunningTotals, SegmentRef};
 use crate::log::{AppendState, Committer, Inner, Log, LogOptions, Registry};
-use crate::record::{self, HEADER_BYTES, Header, PAYLOAD_BYTES_MAX, kind};
+use crate::record::{self, Header, PAYLOAD_BYTES_MAX, kind};
 use crate::recover::{self, COPY_BYTES, RecoveredLog, Recovery, SeqRange, StateFound, TEMPORARY, UnsyncedRecord};
 use crate::scan;
 use crate::segment::{self, Segment, SegmentHeader};
@@ -175,7 +175,11 @@ impl Inner {
             }
         }
 
-        self.intake.lock().closed.clone_from(&report.closed);
+        let mut intake = self.intake.lock();
+        intake.closed.clone_from(&report.closed);
+        intake.lacks_only_reserve = report.closed.is_some() && committer.write_error.is_none();
+        drop(intake);
+
         let registry = self.registry.lock();
         let mut visible = self.visible.lock();
         visible.closed.clone_from(&report.closed);
@@ -374,11 +378,7 @@ fn write_with_tail(
 ) -> io::Result<()> {
     for record in tail {
         let header = &record.header;
-        let bytes = scan::read(&*record.file, record.at, header.record_bytes());
-        // Recovery read this record intact. If it is unreadable now, it is skipped and readers report it as missing.
-        if bytes.len() < header.record_bytes() {
-            continue;
-        }
+        let scan::ScannedRecord { ext, payload, .. } = *record.read()?;
 
         // The frames of a group have consecutive numbers, which those of a torn tail need not have.
         let follows_hole =
@@ -388,10 +388,8 @@ fn write_with_tail(
             group = group.next_group(BytesMut::new());
         }
 
-        let ext = &bytes[HEADER_BYTES..header.payload_at()];
-        let payload = &bytes[header.payload_at()..];
         let rehash = false;
-        group.push(header, ext, &[payload], &RunningTotals::before(header), rehash);
+        group.push(header, &ext, &[&payload], &RunningTotals::before(header), rehash);
     }
     extend_segment(file, &group, segment)
 }

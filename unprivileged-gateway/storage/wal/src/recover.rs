@@ -78,11 +78,23 @@ pub struct Recovery {
 /// A record of the tail, to be copied.
 pub(crate) struct UnsyncedRecord {
     pub(crate) segment: u64,
+    nonce: u64,
     pub(crate) file: Arc<dyn DiskFile>,
     pub(crate) at: u64,
     pub(crate) header: Header,
     /// The source range that the record covers. It counts once the record is known to be synced, or has been copied.
     pub(crate) seen: Option<ReceivedRange>,
+}
+
+impl UnsyncedRecord {
+    /// Reads the record again. Its checksums are verified, because a copy gets new ones, which would hide any damage.
+    pub(crate) fn read(&self) -> io::Result<Box<scan::ScannedRecord>> {
+        let end = self.at + self.header.record_bytes() as u64;
+        match Scanner::new(self.file.clone(), self.segment, self.nonce, self.at, end).next() {
+            ScanStep::Record(record) => Ok(record),
+            _ => Err(io::Error::other(format!("a record of {} has become unreadable", segment::name(self.segment)))),
+        }
+    }
 }
 
 /// The result of recovery, before anything is written.
@@ -369,7 +381,7 @@ impl Walk {
                 ScanStep::Record(record) => {
                     self.whole_ends.insert(segment_file.n, scanner.at);
                     findings.add_record(&record);
-                    self.apply_record(segment_file, &record, base);
+                    self.apply_record(segment_file, nonce, &record, base);
                 }
             }
             self.remove_synced_from_tail(first_tail, stated_end.unwrap_or(findings.synced));
@@ -383,7 +395,13 @@ impl Walk {
     }
 
     /// Replays a record unless it precedes the base, and keeps it in the tail until it is known to be synced.
-    fn apply_record(&mut self, segment_file: &SegmentFile, record: &scan::ScannedRecord, base: Option<u64>) {
+    fn apply_record(
+        &mut self,
+        segment_file: &SegmentFile,
+        nonce: u64,
+        record: &scan::ScannedRecord,
+        base: Option<u64>,
+    ) {
         self.frames_seen |= record.header.kind == kind::FRAME;
         let is_replayed = base.is_none_or(|base| segment_file.n >= base);
         if is_replayed {
@@ -394,7 +412,7 @@ impl Walk {
             let seen = if is_replayed { received_range(record) } else { None };
             let file = segment_file.file.clone();
             let header = record.header.clone();
-            self.tail.push(UnsyncedRecord { segment: segment_file.n, file, at: record.at, header, seen });
+            self.tail.push(UnsyncedRecord { segment: segment_file.n, nonce, file, at: record.at, header, seen });
         }
     }
 

@@ -257,3 +257,29 @@ fn a_hole_in_the_middle_of_the_tail_loses_only_its_frame() {
     let seen = read_back(&disk);
     assert_eq!((seen.fids, seen.items_skipped), ([1, 3].into(), 2));
 }
+
+#[test]
+fn a_block_that_fails_between_recovery_and_the_copy_of_the_tail_is_not_copied_as_zeros() {
+    let disk = SimulatedDisk::new(1);
+    let (log, _) = try_open(&disk, 1);
+    log.register(&[a()], 1).unwrap();
+    for fid in 1..=20 {
+        log.append(NewFrame { parts: &[&payload(fid, 1_000)], items: 1, ..NewFrame::default() }).unwrap();
+    }
+    let _ = log.commit(2).unwrap();
+
+    // The nonce of the new segment is drawn between the two.
+    let (failing, (newest, _)) = (disk.clone(), segments(&disk).pop().unwrap());
+    let nonce = Box::new(move || {
+        failing.fail_reads(&newest, 2);
+        7
+    });
+    let epoch = Epoch { counter: 2, random: 2 };
+    let options = LogOptions::new("logs", NodeId([1; 16]), epoch, Space::new(1 << 30, &["logs"]), nonce);
+    let (log, _) = Log::open(Arc::new(disk), options, 3).unwrap();
+    log.reopen(4).unwrap();
+
+    let frames = log.reader(1).read(usize::MAX).unwrap().frames;
+    assert!(frames.len() >= 5);
+    assert!(frames.iter().all(|frame| frame.payload == payload(frame.seq, 1_000)));
+}

@@ -229,3 +229,14 @@ fn a_destination_that_could_not_be_forgotten_keeps_its_backlog() {
     let _ = log.commit(4).unwrap();
     assert_eq!((backlog(&log, "a"), backlog(&open(&disk, 3).0, "a")), (from(1), from(1)));
 }
+
+#[test]
+fn a_start_without_space_for_the_reserve_accepts_the_frames_that_free_space() {
+    let disk = with_backlog(1, &[destination("a")]);
+    fill(&disk);
+    disk.set_capacity(Some(disk.used() + 8_000));
+    let (log, _) = open(&disk, 2);
+
+    assert!(log.is_writable() && append(&log).is_err());
+    log.append_into_reserve(NewFrame { parts: &[b"copy"], items: 1, ..NewFrame::default() }).unwrap();
+}
