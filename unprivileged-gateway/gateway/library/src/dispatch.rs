@@ -21,8 +21,9 @@ pub fn main(before_serving: fn()) -> ExitCode {
                 return Exit::Usage.into();
             }
             before_serving();
+            let first_versions = crate::reload::files::versions(&request, &[]);
             match load(&request) {
-                Ok(loaded) => crate::run::run(loaded, request),
+                Ok(loaded) => crate::run::run(loaded, request, first_versions),
                 Err(code) => code,
             }
         }

@@ -12,6 +12,7 @@
 use crate::background;
 use crate::banner::banner;
 use crate::cli::Exit;
+use crate::reload::files::FileVersions;
 use crate::reload::{self, Parts, Plan, PlanError, Reloader, SharedServices};
 use crate::status::{Phase, Status};
 use crate::systemd::Systemd;
@@ -54,7 +55,7 @@ struct Failure(Exit, String);
 
 /// Runs the gateway until it is stopped, and prints any error to stderr. `request` is the source of `loaded` and is
 /// read again at each reload.
-pub fn run(loaded: Loaded, request: Request) -> ExitCode {
+pub fn run(loaded: Loaded, request: Request, first_versions: FileVersions) -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("gateway").build() {
         Ok(runtime) => runtime,
         Err(e) => {
@@ -62,7 +63,7 @@ pub fn run(loaded: Loaded, request: Request) -> ExitCode {
             return Exit::Failed.into();
         }
     };
-    let code = match runtime.block_on(serve(loaded, request)) {
+    let code = match runtime.block_on(serve(loaded, request, first_versions)) {
         Ok(()) => Exit::Success,
         Err(Failure(code, text)) => {
             eprintln!("error: {text}");
@@ -74,7 +75,7 @@ pub fn run(loaded: Loaded, request: Request) -> ExitCode {
     code.into()
 }
 
-async fn serve(loaded: Loaded, request: Request) -> Result<(), Failure> {
+async fn serve(loaded: Loaded, request: Request, first_versions: FileVersions) -> Result<(), Failure> {
     // Without a handler, SIGHUP would terminate the process during recovery.
     let hang_up = listen_for(SignalKind::hangup())?;
     let opened = open(&loaded)?;
@@ -84,7 +85,7 @@ async fn serve(loaded: Loaded, request: Request) -> Result<(), Failure> {
 
     let mut terminate = listen_for(SignalKind::terminate())?;
     let mut interrupt = listen_for(SignalKind::interrupt())?;
-    let running = start(opened, &loaded, request, hang_up).await?;
+    let running = start(opened, &loaded, request, first_versions, hang_up).await?;
     let is_leave_requested = tokio::select! {
         _ = terminate.recv() => false,
         _ = interrupt.recv() => false,
@@ -294,6 +295,7 @@ async fn start(
     opened: Opened,
     loaded: &Loaded,
     request: Request,
+    first_versions: FileVersions,
     hang_up: signal::unix::Signal,
 ) -> Result<Running, Failure> {
     let Opened { services, active_config, stop, http, mut parts, plan, hand_over_listener, cluster_auth, engine } =
@@ -335,8 +337,16 @@ async fn start(
     // This task is never stopped, so that the watchdog is also fed during shutdown.
     tokio::spawn(systemd.clone().run_watchdog(Arc::new(status.clone())));
 
-    let reloader =
-        Reloader { request, config: active_config.clone(), parts, admin, telemetry, systemd: systemd.clone(), reloads };
+    let reloader = Reloader {
+        request,
+        first_versions,
+        config: active_config.clone(),
+        parts,
+        admin,
+        telemetry,
+        systemd: systemd.clone(),
+        reloads,
+    };
     let reloading = reloader.run(reload_requests, hang_up, stopped.clone());
     let supervising = component::watched("supervisor", storage.store.telemetry().clone(), stopped, reloading);
     // A reload blocks on the disk, so the supervisor gets a thread of its own.

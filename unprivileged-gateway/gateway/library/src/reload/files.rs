@@ -12,10 +12,10 @@ use std::time::Duration;
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The current version of each file, or `None` if its metadata cannot be read.
-pub(super) type FileVersions = Vec<(PathBuf, Option<FileVersion>)>;
+pub type FileVersions = Vec<(PathBuf, Option<FileVersion>)>;
 
 /// Returns the versions of the files that `request` would read, and of `others`.
-pub(super) fn versions(request: &Request, others: &[PathBuf]) -> FileVersions {
+pub fn versions(request: &Request, others: &[PathBuf]) -> FileVersions {
     let named = request.files.iter().flat_map(|path| config_files_at(path));
     named.chain(others.iter().cloned()).map(|path| (path.clone(), FileVersion::of(&path))).collect()
 }

@@ -5,7 +5,7 @@
 //! same task supervises the components.
 
 mod derived_metrics;
-mod files;
+pub mod files;
 mod parts;
 
 use admin::reloads::{ReloadError, ReloadHandle, ReloadRequests, ReloadResult};
@@ -75,6 +75,8 @@ impl FilePoller {
 
 pub struct Reloader {
     pub request: Request,
+    /// The versions of the request's files before the first load. They may change during a long recovery of the WAL.
+    pub first_versions: files::FileVersions,
     /// The active configuration, which the WAL service also reads.
     pub config: Arc<ArcSwap<Config>>,
     pub parts: Parts,
@@ -88,7 +90,9 @@ impl Reloader {
     /// Handles reloads until the gateway shuts down, then stops all components. It blocks on the disk, so it must have
     /// a thread of its own.
     pub async fn run(mut self, mut requested: ReloadRequests, mut hang_up: Signal, stopped: CancellationToken) {
-        let mut poller = FilePoller::new(self.file_versions(), self.parts.schedule());
+        let mut versions = std::mem::take(&mut self.first_versions);
+        versions.extend(files::versions(&Request::default(), &self.parts.secrets()));
+        let mut poller = FilePoller::new(versions, self.parts.schedule());
         while let Some(trigger) = self.next_trigger(&mut poller, &mut requested, &mut hang_up, &stopped).await {
             self.systemd.reloading();
             poller.watch.read(self.file_versions());
