@@ -438,6 +438,7 @@ fn a_refusal_a_full_quarantine_and_intended_drops_have_series_of_their_own() {
 fn docs_metrics_md_lists_exactly_what_is_exported() {
     let (telemetry, snapshot) = populated();
     telemetry.edges().sends("edge/core", &Signal::ALL);
+    telemetry.edges().link("edge/core", "udp");
     let mut families = families::own(&telemetry, &snapshot);
     families.extend(alloy::parity(&telemetry, &snapshot));
     let live: String = families.iter().filter(|family| !family.rows.is_empty()).map(doc_row).collect();

@@ -149,6 +149,7 @@ fn rows(schema: &Json, section: &str) -> Result<Vec<(String, String)>, Box<dyn E
             _ if required.contains(&Json::from(key.as_str())) => "required".to_owned(),
             Some(Json::String(value)) => format!("`{value}`"),
             Some(value) => format!("`{value}`"),
+            None if child["description"].as_str().is_some_and(|text| text.contains("Defaults to")) => String::new(),
             // A boolean that is not serialised when it is false has no default in the schema.
             None if target["type"] == "boolean" => "`false`".to_owned(),
             None => String::new(),
