@@ -77,7 +77,7 @@ pub(super) struct TailedFile {
     /// The disk space that the file takes.
     pub(super) allocated_bytes: u64,
     /// The cached result of [`TailedFile::stated_size`].
-    stated_size: OnceCell<Option<u32>>,
+    stated_size: OnceCell<u32>,
     /// The offset on disk at which the content begins, after any leading NUL bytes.
     content_start: u64,
     hole: HoleSearch,
@@ -280,10 +280,10 @@ impl TailedFile {
 
     /// Returns the uncompressed size in the trailer of an archive, which is modulo 4 GiB.
     pub(super) fn stated_size(&self) -> Option<u32> {
-        match self.compressed {
-            Some(_) => *self.stated_size.get_or_init(|| self.read_gzip_trailer()),
-            None => None,
+        if self.compressed.is_some() && self.stated_size.get().is_none() {
+            let _ = self.stated_size.set(self.read_gzip_trailer()?);
         }
+        self.stated_size.get().copied()
     }
 
     fn read_gzip_trailer(&self) -> Option<u32> {

@@ -146,7 +146,7 @@ impl Derived {
     /// Reads the file. It must precede the opening of the WALs, which need [`Derived::pinned_seq`].
     pub(super) fn load(&self, now_ms: u64) -> io::Result<()> {
         let Sums { aggregator, stages, .. } = &mut *self.sums.lock();
-        // Writing `FILE` removes `EARLIER_FILE`. So if it exists, as after a downgrade, it is newer than `FILE`.
+        // Saving removes `EARLIER_FILE`. So if it exists, as after a downgrade, it is newer than `FILE`.
         if let Ok(earlier) = self.disk.read_file(EARLIER_FILE) {
             if let Some(change) = SeriesAggregator::plan_batch(&earlier, now_ms) {
                 aggregator.apply(change);
@@ -303,7 +303,15 @@ impl Derived {
         if saved.positions.is_some() {
             disk.remove(FILE).and_then(|()| disk.sync_dir())?;
         }
+        self.remove_earlier_file()?;
         Ok(Saved::default())
+    }
+
+    fn remove_earlier_file(&self) -> io::Result<()> {
+        match self.disk.remove(EARLIER_FILE) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            result => result.and_then(|()| self.disk.sync_dir()),
+        }
     }
 
     /// Syncs the frames that a checkpoint includes, so that a crash cannot take them back.
@@ -367,10 +375,7 @@ impl Derived {
 
         file.extend(xxh3_64(&file).to_le_bytes());
         self.disk.replace_file(FILE, &file, Durability::Synced)?;
-        match self.disk.remove(EARLIER_FILE) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            result => result.and_then(|()| self.disk.sync_dir())?,
-        }
+        self.remove_earlier_file()?;
         Ok(Saved {
             positions: Some(positions),
             span_positions,

@@ -34,7 +34,7 @@ pub fn container(pods: &PodIndex, id: &str, uid: &str) -> Option<Container> {
 
     let index = pod.container_by_id(id).or_else(|| pod.only_container())?;
     let container = pod.containers.get(index)?;
-    let service = SERVICE.iter().find_map(|name| pod.meta.annotations.get(*name)).filter(|name| !name.is_empty());
+    let service = SERVICE.iter().filter_map(|name| pod.meta.annotations.get(*name)).find(|name| !name.is_empty());
     Some(Container {
         pod: pod.clone(),
         container: container.clone(),

@@ -122,7 +122,7 @@ struct SignalReceiver {
     appended: VecDeque<UnsyncedFrames>,
     /// The total bytes of `appended`.
     unsynced_bytes: u64,
-    /// The payload bytes of all attempts to append. Only the space check for a history uses it.
+    /// The payload bytes that have been appended. Only the space check for a history uses it.
     history_bytes: u64,
     pending: Option<PendingMessage>,
     unpacker: Unpacker,
@@ -407,6 +407,7 @@ impl SignalReceiver {
                 let items = if is_new { frame.items.into() } else { 0 };
                 self.next = frame.seq + 1;
                 self.unsynced_bytes += bytes;
+                self.history_bytes += bytes;
                 self.appended.push_back(UnsyncedFrames { end: self.next, items, bytes });
             }
             Err(refusal) if refusal.reason == RefusalReason::DiskSlow => self.pending = Some(pending),
@@ -424,10 +425,9 @@ impl SignalReceiver {
         Ok(())
     }
 
-    fn check_space_for_history(&mut self, frame: &Frame, bytes: u64) -> Result<(), End> {
+    fn check_space_for_history(&self, frame: &Frame, bytes: u64) -> Result<(), End> {
         let before = self.history_bytes;
-        self.history_bytes += bytes;
-        let is_due = before == 0 || before / HISTORY_CHECK_BYTES < self.history_bytes / HISTORY_CHECK_BYTES;
+        let is_due = before == 0 || before / HISTORY_CHECK_BYTES < (before + bytes) / HISTORY_CHECK_BYTES;
         if !self.destinations.is_history() || !is_due {
             return Ok(());
         }
