@@ -30,16 +30,21 @@ pub(super) type Fields = BTreeMap<String, Vec<u8>>;
 pub(super) fn next_entry(input: &mut impl BufRead, wanted: &Wanted) -> io::Result<Fields> {
     let mut fields = Fields::new();
     loop {
-        let mut start = Vec::new();
-        input.take(NAME_BYTES_MAX).read_until(b'\n', &mut start)?;
-        let end = start.iter().position(|byte| matches!(byte, b'=' | b'\n')).ok_or(io::ErrorKind::UnexpectedEof)?;
-        let name = &start[..end];
-        let mut value = start[end + 1..].to_vec();
+        // This reads the name and its separator. For a text field, it may also read some or all of the value.
+        let mut head = Vec::new();
+        input.take(NAME_BYTES_MAX).read_until(b'\n', &mut head)?;
+        let separator_at =
+            head.iter().position(|byte| matches!(byte, b'=' | b'\n')).ok_or(io::ErrorKind::UnexpectedEof)?;
+        let name = &head[..separator_at];
+        let mut value = head[separator_at + 1..].to_vec();
+
         let max = if name == b"MESSAGE" { MESSAGE_BYTES_MAX } else { FIELD_BYTES_MAX };
-        match start[end] {
+        // One byte more than allowed shows that a value is too long.
+        let read_max = max as u64 + 1;
+        match head[separator_at] {
             b'\n' if name.is_empty() => return Ok(fields),
-            b'\n' => read_binary(input, &mut value, max as u64 + 1)?,
-            _ => read_text(input, &mut value, max as u64 + 1)?,
+            b'\n' => read_binary(input, &mut value, read_max)?,
+            _ => read_text(input, &mut value, read_max)?,
         }
 
         let Ok(name) = str::from_utf8(name) else { continue };
@@ -47,12 +52,17 @@ pub(super) fn next_entry(input: &mut impl BufRead, wanted: &Wanted) -> io::Resul
         if !is_wanted {
             continue;
         }
-        let kept = fields.entry(name.to_owned()).and_modify(|kept| kept.push(b'\n')).or_default();
-        kept.append(&mut value);
-        if kept.len() > max {
-            kept.truncate(max - CUT_MARKER.len());
-            kept.extend_from_slice(CUT_MARKER);
-        }
+        add_value(&mut fields, name, value, max);
+    }
+}
+
+/// Adds a value after any earlier ones of its field, and truncates the field to `max` bytes.
+fn add_value(fields: &mut Fields, name: &str, mut value: Vec<u8>, max: usize) {
+    let kept = fields.entry(name.to_owned()).and_modify(|kept| kept.push(b'\n')).or_default();
+    kept.append(&mut value);
+    if kept.len() > max {
+        kept.truncate(max - CUT_MARKER.len());
+        kept.extend_from_slice(CUT_MARKER);
     }
 }
 

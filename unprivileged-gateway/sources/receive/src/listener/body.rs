@@ -108,6 +108,14 @@ where
 /// The budget has no capacity for the next chunk, so the body was not polled.
 struct BudgetExhausted;
 
+/// What the caller expects next from a body.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Expected {
+    Data,
+    /// The end needs no memory, so the body is polled even if the budget is exhausted.
+    End,
+}
+
 /// Reads a body chunk by chunk, and charges each chunk to the memory budget.
 pub(crate) struct Reader<B> {
     body: B,
@@ -132,7 +140,7 @@ where
             return Ok(true);
         }
         loop {
-            match self.next_chunk(true).await? {
+            match self.next_chunk(Expected::End).await? {
                 None => return Ok(true),
                 Some(chunk) if chunk.is_empty() => {}
                 Some(_) => return Ok(false),
@@ -142,15 +150,15 @@ where
 
     /// Returns the next chunk, which is charged to the budget, or `None` at the end of the body.
     pub(crate) async fn chunk(&mut self) -> Result<Option<Bytes>, RequestError> {
-        self.next_chunk(false).await
+        self.next_chunk(Expected::Data).await
     }
 
-    /// If `expects_end` is set, no memory is reserved, because only the end of the body is expected.
-    async fn next_chunk(&mut self, expects_end: bool) -> Result<Option<Bytes>, RequestError> {
+    async fn next_chunk(&mut self, expected: Expected) -> Result<Option<Bytes>, RequestError> {
         let Reader { body, memory, taken, .. } = self;
         let next_frame = poll_fn(|context| {
-            let is_reserved = expects_end || memory.permit.bytes() > *taken;
-            if !is_reserved && !body.is_end_stream() && !memory.permit.poll_capacity(context) {
+            let is_reserved = memory.permit.bytes() > *taken;
+            let needs_capacity = expected == Expected::Data && !is_reserved && !body.is_end_stream();
+            if needs_capacity && !memory.permit.poll_capacity(context) {
                 return Poll::Ready(Err(BudgetExhausted));
             }
             Pin::new(&mut *body).poll_frame(context).map(Ok)
@@ -236,6 +244,11 @@ where
         RequestError::NoMemory(self.memory.permit.short(1, TIMEOUT))
     }
 
+    /// Returns the memory to hold while `missing` declared bytes are unread: all that was read, and up to one [`STEP`].
+    fn reservation_for(&self, missing: usize) -> u64 {
+        self.taken + (missing as u64).min(STEP)
+    }
+
     /// Reads the rest of the body into one buffer. It must have exactly `declared` bytes if that is set, and otherwise
     /// at most `max`.
     ///
@@ -249,7 +262,7 @@ where
         // A body that arrives in one chunk is returned without a copy.
         if let Some(length) = declared {
             if first.is_empty() && length > 0 {
-                self.memory.reach(self.taken + (length as u64).min(STEP)).await?;
+                self.memory.reach(self.reservation_for(length)).await?;
                 first = self.chunk().await?.unwrap_or_default();
             }
             if first.len() == length {
@@ -262,7 +275,7 @@ where
         drop(first);
         loop {
             if let Some(missing) = declared.and_then(|length| length.checked_sub(buffer.len())) {
-                self.memory.reach(self.taken + (missing as u64).min(STEP)).await?;
+                self.memory.reach(self.reservation_for(missing)).await?;
             }
             let Some(chunk) = self.chunk().await? else { break };
             buffer.extend_from_slice(&chunk);

@@ -73,7 +73,7 @@ impl RequestError {
         }
     }
 
-    /// Returns the retry delay, or `None` if a retry cannot succeed.
+    /// Returns the retry delay, or `None` if waiting alone cannot make the request succeed.
     pub(crate) fn retry_after(&self) -> Option<Duration> {
         let wait = match self {
             RequestError::BodyTimeout(_)

@@ -102,19 +102,22 @@ impl<H: Handler> Service for Http<H> {
 
     async fn serve(&self, stream: impl Stream, connection: Connection) {
         let http1_refusal = H::refuses_http1(connection.source);
-        let idle = match http1_refusal {
-            _ if connection.admitted.is_brief => BRIEF_IDLE,
-            None => HTTP_IDLE,
-            Some(_) => HANDSHAKE,
+        let is_http2_only = http1_refusal.is_some();
+        let idle = if connection.admitted.is_brief {
+            BRIEF_IDLE
+        } else if is_http2_only {
+            HANDSHAKE
+        } else {
+            HTTP_IDLE
         };
         // The first bytes tell HTTP/2 from HTTP/1.1. The result is `None` if the peer disconnects or is too slow.
         let stream = tokio::select! {
             biased;
             stream = http2_preface::read(stream, idle, HANDSHAKE) => stream,
-            () = connection.stopped(), if http1_refusal.is_none() => return,
+            () = connection.stopped(), if !is_http2_only => return,
         };
         let Some(stream) = stream else {
-            if http1_refusal.is_some() {
+            if is_http2_only {
                 connection.count_failed_handshake();
             }
             return;
@@ -143,12 +146,12 @@ async fn serve_http2(stream: impl Stream, handler: Arc<impl Handler>, accepted: 
     let source = accepted.source;
     let peer = accepted.admitted.peer;
     let window = accepted.admitted.window() as u32;
-    let requested = Arc::new(Notify::new());
-    let requests = requested.clone();
+    let request_arrived = Arc::new(Notify::new());
+    let notifier = request_arrived.clone();
     let number = accepted.number();
     let service = service_fn(move |request: Request<Incoming>| {
         let handler = handler.clone();
-        requests.notify_one();
+        notifier.notify_one();
         // The future has several kilobytes. Unless it is boxed, it is copied at each step of spawning a task.
         Box::pin(async move {
             Ok::<_, Infallible>(handler.respond(source, peer, with_connection_number(request, number)).await)
@@ -169,7 +172,7 @@ async fn serve_http2(stream: impl Stream, handler: Arc<impl Handler>, accepted: 
     tokio::select! {
         _ = connection.as_mut() => return,
         () = accepted.aged() => {}
-        () = requested.notified(), if accepted.admitted.is_brief => {}
+        () = request_arrived.notified(), if accepted.admitted.is_brief => {}
         () = accepted.stopped() => {}
     }
     // After GOAWAY, the peer finishes its open requests here and sends new ones on a new connection.

@@ -24,7 +24,7 @@ impl Notices {
 
     /// `problem` says what has happened and what to do.
     pub(crate) fn warn(&self, sender: IpAddr, problem: &'static str) {
-        if self.is_due(sender, problem) {
+        if self.try_record(sender, problem) {
             tracing::warn!(listener = self.section, sender = %sender.to_canonical(), "{problem}");
         }
     }
@@ -33,19 +33,24 @@ impl Notices {
     pub(super) fn handshake_failed(&self, sender: IpAddr, error: &io::Error) {
         let Some(error) = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) else { return };
         let cause = cause(error);
-        if self.is_due(sender, cause) {
+        if self.try_record(sender, cause) {
             let sender = sender.to_canonical();
             tracing::warn!(listener = self.section, %sender, %error, "the TLS handshake has failed: {cause}");
         }
     }
 
-    fn is_due(&self, sender: IpAddr, problem: &'static str) -> bool {
+    /// Returns whether a problem may be logged now, and if so records it as logged.
+    fn try_record(&self, sender: IpAddr, problem: &'static str) -> bool {
         let mut logged = self.logged.lock();
         if logged.get(&(sender, problem)).is_some_and(|at| at.elapsed() < INTERVAL) {
             return false;
         }
         logged.retain(|_, at| at.elapsed() < INTERVAL);
-        logged.len() < NOTICES_MAX && logged.insert((sender, problem), Instant::now()).is_none()
+        if logged.len() >= NOTICES_MAX {
+            return false;
+        }
+        logged.insert((sender, problem), Instant::now());
+        true
     }
 }
 
@@ -83,8 +88,8 @@ mod tests {
     #[test]
     fn each_problem_of_a_sender_is_logged_once_and_the_total_is_limited() {
         let notices = Notices::new("receive.syslog.a");
-        let is_due = |sender: u8, problem| notices.is_due([192, 0, 2, sender].into(), problem);
-        assert_eq!([is_due(1, "a"), is_due(1, "a"), is_due(1, "b")], [true, false, true]);
-        assert_eq!((2..=255).filter(|sender| is_due(*sender, "a")).count(), NOTICES_MAX - 2);
+        let try_record = |sender: u8, problem| notices.try_record([192, 0, 2, sender].into(), problem);
+        assert_eq!([try_record(1, "a"), try_record(1, "a"), try_record(1, "b")], [true, false, true]);
+        assert_eq!((2..=255).filter(|sender| try_record(*sender, "a")).count(), NOTICES_MAX - 2);
     }
 }

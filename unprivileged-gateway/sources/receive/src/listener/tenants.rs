@@ -57,9 +57,8 @@ impl TenantTokens {
     /// Returns the tenant of a sender. `authorization` is its header with a normalised scheme, and `named` is the
     /// tenant that it asks for.
     pub(super) fn tenant(&self, authorization: &[u8], named: Option<&str>) -> Result<String, RequestError> {
-        let basic = authorization.strip_prefix(b"Basic ").and_then(|text| base64::decode(str::from_utf8(text).ok()?));
-        let basic = basic.as_deref().and_then(|pair| str::from_utf8(pair).ok()?.split_once(':'));
-        let (user, token) = match basic {
+        let basic_credentials = decode_basic(authorization);
+        let (user, token) = match basic_credentials.as_deref().and_then(|pair| pair.split_once(':')) {
             Some((user, password)) => (Some(user), password.as_bytes()),
             None => (None, authorization.strip_prefix(b"Bearer ").unwrap_or_default()),
         };
@@ -98,6 +97,12 @@ impl TenantTokens {
         *known = read;
         Ok(known.tenants_of(token))
     }
+}
+
+/// Returns the `USER:PASSWORD` of basic authentication, or `None` for another scheme or an invalid encoding.
+fn decode_basic(authorization: &[u8]) -> Option<String> {
+    let encoded = str::from_utf8(authorization.strip_prefix(b"Basic ")?).ok()?;
+    String::from_utf8(base64::decode(encoded)?).ok()
 }
 
 fn read(directory: &Path) -> std::io::Result<Known> {

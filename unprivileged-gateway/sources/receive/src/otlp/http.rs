@@ -83,7 +83,7 @@ where
                 Ok(taken) => accepted(signal, encoding, taken),
                 Err(error) => {
                     call.refused(&error);
-                    refused(&error, encoding)
+                    error_response(&error, encoding)
                 }
             }
         }
@@ -118,37 +118,30 @@ pub(super) fn admit<I: FrameSink, B>(
     signal: Option<Signal>,
     call: &Call<'_>,
 ) -> Result<(Signal, String), Rejection> {
-    let refuse = |reason, status, body| {
-        call.refused_because(reason);
-        Err(Box::new(text(status, body)))
-    };
     if let Some(origin) = request.headers().get(header::ORIGIN)
         && !cors::is_listed(origin, &shared.origins)
     {
         let why = "403 requests from this origin are not allowed; add its host to http.hosts";
-        return refuse(reason::ORIGIN, StatusCode::FORBIDDEN, why);
+        return Err(reject(call, reason::ORIGIN, StatusCode::FORBIDDEN, why));
     }
     let Some(signal) = signal else {
-        return refuse(reason::UNSERVED, StatusCode::NOT_FOUND, "404 page not found");
+        return Err(reject(call, reason::UNSERVED, StatusCode::NOT_FOUND, "404 page not found"));
     };
     if request.uri().path() == ingest::PATH && !shared.intake.serves_ingest() {
         let why = "404 no destination is configured for this format; add one below `send.pyroscope`";
-        return refuse(reason::UNSERVED, StatusCode::NOT_FOUND, why);
+        return Err(reject(call, reason::UNSERVED, StatusCode::NOT_FOUND, why));
     }
     if !shared.intake.serves(signal) {
         let why = "404 no destination is configured for this signal; add one below `send`";
-        return refuse(reason::UNSERVED, StatusCode::NOT_FOUND, why);
+        return Err(reject(call, reason::UNSERVED, StatusCode::NOT_FOUND, why));
     }
-    let tenant = shared.authorizer.admit(request.headers()).map_err(|error| {
-        call.refused(&error);
-        let mut response = refused(&error, encoding_of(request.headers()).unwrap_or(Encoding::Json));
-        if error.http() == StatusCode::UNAUTHORIZED {
-            response
-                .headers_mut()
-                .insert(header::WWW_AUTHENTICATE, HeaderValue::from_static(shared.authorizer.scheme()));
+    let tenant = match shared.authorizer.admit(request.headers()) {
+        Ok(tenant) => tenant,
+        Err(error) => {
+            call.refused(&error);
+            return Err(auth_rejection(&error, request.headers(), shared.authorizer.scheme()));
         }
-        Box::new(response)
-    })?;
+    };
     if request.method() != Method::POST {
         let mut response = text(StatusCode::METHOD_NOT_ALLOWED, "405 method not allowed, supported: [POST]");
         response.headers_mut().insert(header::ALLOW, HeaderValue::from_static("POST"));
@@ -156,6 +149,21 @@ pub(super) fn admit<I: FrameSink, B>(
         return Err(Box::new(response));
     }
     Ok((signal, tenant))
+}
+
+/// Counts a request as refused, and returns its response in plain text.
+fn reject(call: &Call<'_>, reason: &'static str, status: StatusCode, why: &'static str) -> Rejection {
+    call.refused_because(reason);
+    Box::new(text(status, why))
+}
+
+/// Builds the response to a request whose credentials or tenant are not accepted.
+fn auth_rejection(error: &RequestError, request_headers: &HeaderMap, scheme: &'static str) -> Rejection {
+    let mut response = error_response(error, encoding_of(request_headers).unwrap_or(Encoding::Json));
+    if error.http() == StatusCode::UNAUTHORIZED {
+        response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static(scheme));
+    }
+    Box::new(response)
 }
 
 /// Returns the encoding for the media type. Parameters such as a charset are ignored.
@@ -189,16 +197,18 @@ where
     let sender = Sender::new(peer, via::of(request.headers()));
     let connection = via::own_connection(&request, sender.via);
     let coding = coding_of(request.headers())?;
+    // The body is decompressed separately, because its compressed form may be kept for forwarding.
     let (body, mut memory) = read_whole(request.into_body(), None, max, &shared.budget, call).await?;
     let mut body = match coding {
         Some(coding) if !body.is_empty() => decompress(coding, body, max, &mut memory).await?,
         _ => body.into(),
     };
 
+    // This is set if the conversion from JSON has had to repair the request or to skip records.
     let mut repair = None;
     if encoding == Encoding::Json {
-        let text = body.bytes.len() as u64;
-        memory.grow((text * json::GROWTH_MAX).min(max as u64)).await?;
+        let json_len = body.bytes.len() as u64;
+        memory.grow((json_len * json::GROWTH_MAX).min(max as u64)).await?;
         let (protobuf, json_repair) = json::convert(signal, &body.bytes, max)?;
         body = Bytes::from(protobuf).into();
         repair = json_repair;
@@ -226,7 +236,7 @@ where
 
 /// Builds the error response for clients that do not use OTLP. They act on the status code, and the text is for users.
 pub(super) fn refused_as_json(error: &RequestError) -> Response<Full<Bytes>> {
-    refused(error, Encoding::Json)
+    error_response(error, Encoding::Json)
 }
 
 fn accepted(signal: Signal, encoding: Encoding, taken: Accepted) -> Response<Full<Bytes>> {
@@ -248,7 +258,7 @@ fn accepted(signal: Signal, encoding: Encoding, taken: Accepted) -> Response<Ful
     response(StatusCode::OK, JSON, body.into())
 }
 
-fn refused(error: &RequestError, encoding: Encoding) -> Response<Full<Bytes>> {
+fn error_response(error: &RequestError, encoding: Encoding) -> Response<Full<Bytes>> {
     let mut response = match encoding {
         Encoding::Protobuf => response(error.http(), PROTOBUF, Bytes::from(error.rpc_status().encode_to_vec())),
         Encoding::Json => response(error.http(), JSON, Bytes::from(error.json())),

@@ -12,10 +12,10 @@
 
 use super::containers;
 use super::files::{ChunkContext, LogFile};
+use super::inbox::Disconnect;
+use super::queued_frame::{AppendedTotals, Gap, QueuedFrame};
 use super::records::{BuiltFrame, Chunk, OpenRecords};
-use super::session::Disconnect;
 use super::stacks::{self, WindowOrigin};
-use super::stream_queue::{AppendedTotals, Gap, QueuedFrame};
 use bytes::Bytes;
 use ipc::Closed;
 use model::signal::Signal;

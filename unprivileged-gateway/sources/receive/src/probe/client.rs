@@ -2,8 +2,8 @@
 //! minute after protocol errors.
 
 use super::containers::ContainerRules;
-use super::inbox::FrameReader;
-use super::session::{self, Disconnect, ProbeContext};
+use super::inbox::{Disconnect, FrameReader};
+use super::session::{self, ProbeContext};
 use super::status::ProbeState;
 use crate::listener::ListenerServices;
 use component::{Component, PrepareError, Prepared, Role, Task};

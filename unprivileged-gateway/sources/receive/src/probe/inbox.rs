@@ -36,6 +36,27 @@ pub(super) enum FrameError {
     Broken(String),
 }
 
+/// The reason why a connection to the probe ends.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Disconnect {
+    Stopped,
+    /// The connection was closed or failed. This is not a protocol error.
+    Gone(String),
+    /// The probe violated the protocol.
+    Broken(String),
+    /// The WAL failed to store an appended frame. The probe resends it on the next connection.
+    Refused(String),
+}
+
+impl From<FrameError> for Disconnect {
+    fn from(error: FrameError) -> Disconnect {
+        match error {
+            FrameError::Gone(text) => Disconnect::Gone(text),
+            FrameError::Broken(text) => Disconnect::Broken(text),
+        }
+    }
+}
+
 /// The reading half of a connection.
 pub(super) struct FrameReader<R> {
     from: R,

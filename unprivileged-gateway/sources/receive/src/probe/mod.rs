@@ -11,6 +11,7 @@ mod containers;
 mod decode;
 mod files;
 mod inbox;
+mod queued_frame;
 mod records;
 mod session;
 mod stacks;

@@ -7,10 +7,11 @@
 
 use super::containers::ContainerRules;
 use super::files::{AnnouncedFiles, ChunkContext, Sources};
-use super::inbox::{FrameError, FrameReader, ReceivedFrame};
+use super::inbox::{Disconnect, FrameReader, ReceivedFrame};
+use super::queued_frame::{Gap, QueuedFrame};
 use super::stacks::{self, WindowContext, WindowOrigin};
 use super::status::ProbeState;
-use super::stream_queue::{Gap, QueuedFrame, StreamQueue, Synced};
+use super::stream_queue::{StreamQueue, Synced};
 use super::window_check::WindowCheck;
 use bytes::Bytes;
 use ipc::{Ack, Hello, Intervals, LogBytes, Message, Opened, Root, Stacks, StreamId, VERSION};
@@ -43,26 +44,6 @@ const SLOW_READ_INTERVAL: Duration = Duration::from_millis(400);
 const STALLED_AFTER: Duration = Duration::from_millis(500);
 /// The maximum number of distinct warnings that [`ProbeContext::warn_once`] logs.
 const WARNINGS_MAX: usize = 64;
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Disconnect {
-    Stopped,
-    /// The connection was closed or failed. This is not a protocol error.
-    Gone(String),
-    /// The probe violated the protocol.
-    Broken(String),
-    /// The WAL failed to store an appended frame. The probe resends it on the next connection.
-    Refused(String),
-}
-
-impl From<FrameError> for Disconnect {
-    fn from(error: FrameError) -> Disconnect {
-        match error {
-            FrameError::Gone(text) => Disconnect::Gone(text),
-            FrameError::Broken(text) => Disconnect::Broken(text),
-        }
-    }
-}
 
 /// An event that wakes the loop of a session.
 enum Event {

@@ -9,16 +9,12 @@
 //! an append to the WAL, so that its sync can be awaited.
 
 use super::append::{AppendAttempt, BlockedReason};
-use super::files::{ChunkContext, LogFile};
+use super::inbox::Disconnect;
+use super::queued_frame::{AppendedTotals, Gap, QueuedFrame, SourceTotals};
 use super::records::OpenRecords;
-use super::session::Disconnect;
-use super::stacks::WindowOrigin;
-use bytes::Bytes;
 use futures_util::FutureExt;
-use ipc::Closed;
 use model::signal::Signal;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 use store::budget::Permit;
 use store::enrich::lines::LogFileMetadata;
@@ -35,35 +31,6 @@ const URGENT_FRAMES: usize = 4_096;
 /// An urgent sync that takes longer than this may have stopped the probe at its limit of unacknowledged data.
 const SLOW_SYNC: Duration = Duration::from_millis(500);
 
-/// A frame that is not yet appended to the WAL.
-pub(super) enum QueuedFrame {
-    Bytes {
-        seq: u64,
-        file: Arc<LogFile>,
-        offset: u64,
-        bytes: Bytes,
-        has_more: bool,
-        chunk_context: ChunkContext,
-    },
-    /// The end of a file. It has no sequence number.
-    Close {
-        file: Arc<LogFile>,
-        closed: Closed,
-        chunk_context: ChunkContext,
-    },
-    /// The frames of records that have waited long enough. They are in [`OpenRecords`].
-    Expired,
-    /// The pieces of a window that are not yet appended, in order. An unreadable window has none, and only its number
-    /// is recorded in the WAL.
-    Window {
-        seq: u64,
-        start: [u8; 16],
-        origin: Box<WindowOrigin>,
-        pieces: VecDeque<store::intake::IncomingFrame>,
-        unreadable: bool,
-    },
-}
-
 struct QueueEntry {
     item: QueuedFrame,
     queued_at: Instant,
@@ -74,19 +41,6 @@ struct QueueEntry {
     appended: AppendedTotals,
     /// Whether a refusal of this frame has been counted, so that retries do not count it again.
     is_refusal_counted: bool,
-}
-
-#[derive(Clone, Copy, Default)]
-pub(super) struct AppendedTotals {
-    pub(super) receipt: Option<Receipt>,
-    pub(super) probe: SourceTotals,
-    pub(super) docker: SourceTotals,
-}
-
-#[derive(Clone, Copy, Default)]
-pub(super) struct SourceTotals {
-    pub(super) records: u64,
-    pub(super) bytes: u64,
 }
 
 /// An entry of the queue that is appended and waits for its sync.
@@ -106,12 +60,6 @@ pub(super) struct Synced {
     pub(super) keeps: BTreeMap<u32, u64>,
     /// The number up to which all frames are synced or kept.
     pub(super) seq: Option<u64>,
-}
-
-/// The description and size of a permanently lost part of a stream.
-pub(super) struct Gap {
-    pub(super) what: String,
-    pub(super) amount: u64,
 }
 
 /// The frames of one stream, from receipt to acknowledgement.
@@ -344,39 +292,6 @@ impl StreamQueue {
         match self.unacknowledged.get(index).and_then(|entry| entry.totals.receipt) {
             Some(receipt) => store.wait_synced(receipt).await.map_err(|refusal| Disconnect::Refused(refusal.message)),
             None => Ok(()),
-        }
-    }
-}
-
-impl QueuedFrame {
-    fn seq(&self) -> Option<u64> {
-        match self {
-            QueuedFrame::Bytes { seq, .. } | QueuedFrame::Window { seq, .. } => Some(*seq),
-            QueuedFrame::Close { .. } | QueuedFrame::Expired => None,
-        }
-    }
-
-    /// Returns the size of the data that is not yet appended.
-    fn bytes(&self) -> u64 {
-        match self {
-            QueuedFrame::Bytes { bytes, .. } => bytes.len() as u64,
-            QueuedFrame::Close { .. } | QueuedFrame::Expired => 0,
-            QueuedFrame::Window { pieces, .. } => {
-                pieces.iter().flat_map(|piece| &piece.body).map(|part| part.len() as u64).sum()
-            }
-        }
-    }
-
-    fn source(&self) -> Source {
-        if let QueuedFrame::Bytes { file, .. } = self { file.source() } else { Source::Probe }
-    }
-
-    /// Returns the number of records, for the refusal counter.
-    fn items(&self) -> u64 {
-        match self {
-            QueuedFrame::Bytes { bytes, .. } => bytes.iter().filter(|b| **b == b'\n').count().max(1) as u64,
-            QueuedFrame::Close { .. } | QueuedFrame::Expired => 0,
-            QueuedFrame::Window { pieces, .. } => pieces.len() as u64,
         }
     }
 }

@@ -14,6 +14,8 @@ use std::time::{Duration, Instant};
 const WAIT_MAX: Duration = Duration::from_secs(90);
 /// A sender that has been silent for this long has probably been sending to another member.
 const FORGET_AFTER: Duration = Duration::from_secs(120);
+/// The minimum time between two searches for silent senders.
+const TIDY_INTERVAL: Duration = Duration::from_secs(15);
 /// Senders beyond this number are not remembered and never wait.
 const SENDERS_MAX: usize = 16_384;
 
@@ -32,7 +34,7 @@ struct Sender {
 impl Newcomers {
     /// Returns false if the request has to wait.
     pub(super) fn admit(&mut self, address: IpAddr, is_member_leaving: bool, now: Instant) -> bool {
-        if self.tidied_at.is_none_or(|at| now >= at + FORGET_AFTER / 8) {
+        if self.tidied_at.is_none_or(|at| now >= at + TIDY_INTERVAL) {
             self.tidied_at = Some(now);
             self.senders.retain(|_, sender| now < sender.seen_at + FORGET_AFTER);
         }

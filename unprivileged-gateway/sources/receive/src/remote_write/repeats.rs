@@ -74,20 +74,28 @@ impl Repeats {
         let now = Instant::now();
         while end > oldest && bytes < RECOVER_BYTES {
             let start = end.saturating_sub(RECOVER_STEP).max(oldest);
-            let mut reader = log.reader(start);
-            while reader.position() < end
-                && let Ok(batch) = reader.read(READ_BYTES)
-                && !(batch.frames.is_empty() && batch.skipped.is_empty())
-            {
-                for frame in batch.frames.iter().filter(|frame| frame.seq < end) {
-                    bytes += frame.payload.len();
-                    if let Some(digest) = digest_of(frame) {
-                        self.0.lock().add(digest, now);
-                    }
-                }
-            }
+            bytes += self.recover_range(log, start, end, now);
             end = start;
         }
+    }
+
+    /// Loads the digests of the frames `start..end`, and returns the size of their payloads.
+    fn recover_range(&self, log: &Log, start: u64, end: u64, now: Instant) -> usize {
+        let mut bytes = 0;
+        let mut reader = log.reader(start);
+        while reader.position() < end {
+            let Ok(batch) = reader.read(READ_BYTES) else { break };
+            if batch.frames.is_empty() && batch.skipped.is_empty() {
+                break;
+            }
+            for frame in batch.frames.iter().filter(|frame| frame.seq < end) {
+                bytes += frame.payload.len();
+                if let Some(digest) = digest_of(frame) {
+                    self.0.lock().add(digest, now);
+                }
+            }
+        }
+        bytes
     }
 }
 

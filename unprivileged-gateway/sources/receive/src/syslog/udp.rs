@@ -101,32 +101,35 @@ impl Listener {
             sender: Sender::new(Ipv4Addr::UNSPECIFIED.into(), Transport::Udp),
         };
         let has_read = Cell::new(false);
-        let reading = async {
-            loop {
-                // Datagrams that wait may be lost, so they may also use the collector's reserve.
-                self.collector.wait_for_room(Room::Reserve).await;
-                if let Err(error) = socket.async_io(Interest::READABLE, || self.read(&mut buffers)).await {
-                    tracing::warn!(listener = self.key, %error, "cannot read a datagram; retrying");
-                    sleep(ERROR_PAUSE).await;
-                }
-                has_read.set(true);
-            }
-        };
         tokio::select! {
             _ = stop => {}
-            () = reading => {}
+            () = self.keep_reading(&socket, &mut buffers, &has_read) => {}
             () = self.watch_drops(&has_read) => {}
         }
-        // After the stop, read what is still in the socket's buffer.
-        let draining = async {
-            self.collector.wait_for_room(Room::Reserve).await;
-            while self.read(&mut buffers).is_ok() {
-                tokio::task::yield_now().await;
-                self.collector.wait_for_room(Room::Reserve).await;
-            }
-        };
-        let _ = tokio::time::timeout(DRAIN_MAX, draining).await;
+        let _ = tokio::time::timeout(DRAIN_MAX, self.drain(&mut buffers)).await;
         self.count_drops();
+    }
+
+    /// Reads until it is cancelled. It sets `has_read` after each read, and [`Self::watch_drops`] clears it.
+    async fn keep_reading(&self, socket: &UdpSocket, buffers: &mut Buffers, has_read: &Cell<bool>) {
+        loop {
+            // Datagrams that wait may be lost, so they may also use the collector's reserve.
+            self.collector.wait_for_room(Room::Reserve).await;
+            if let Err(error) = socket.async_io(Interest::READABLE, || self.read(buffers)).await {
+                tracing::warn!(listener = self.key, %error, "cannot read a datagram; retrying");
+                sleep(ERROR_PAUSE).await;
+            }
+            has_read.set(true);
+        }
+    }
+
+    /// Reads what is still in the socket's buffer after the stop.
+    async fn drain(&self, buffers: &mut Buffers) {
+        self.collector.wait_for_room(Room::Reserve).await;
+        while self.read(buffers).is_ok() {
+            tokio::task::yield_now().await;
+            self.collector.wait_for_room(Room::Reserve).await;
+        }
     }
 
     /// Reads the datagrams that are waiting, or fails with `WouldBlock` if there are none.

@@ -5,6 +5,9 @@
 //! a record). A published decoder of that kind also silently loses values, such as a gauge of "NaN" or an enum given by
 //! name.
 //!
+//! The first pass is *strict*. If it finds invalid input, a *tolerant* pass repairs or skips that. An array of numbers
+//! is *packed*: its values share one tag and one length.
+//!
 //! Limitation: the lengths of nested messages are not known in advance, so each message is moved once when its length
 //! is inserted before it.
 
@@ -91,6 +94,10 @@ struct Out {
 }
 
 impl Out {
+    fn is_tolerant(&self) -> bool {
+        self.repair.is_some()
+    }
+
     fn varint(&mut self, mut value: u64) {
         while value >= 0x80 {
             self.bytes.push(value as u8 | 0x80);
@@ -119,6 +126,14 @@ impl Out {
         }
         self.bytes.extend_from_slice(&prefix[..size]);
         self.bytes[start..].rotate_right(size);
+    }
+
+    /// Inserts the tag of a length-delimited field at `start`.
+    fn insert_tag(&mut self, start: usize, field: &Field) {
+        let end = self.bytes.len();
+        self.tag(field, WIRE_LEN);
+        let tag_len = self.bytes.len() - end;
+        self.bytes[start..].rotate_right(tag_len);
     }
 
     fn check_capacity<E: Error>(&mut self) -> Result<(), E> {
@@ -229,6 +244,24 @@ struct ArrayVisitor<'a> {
     depth: u32,
 }
 
+impl ArrayVisitor<'_> {
+    /// Parses each record on its own, so that an invalid one can be counted and skipped.
+    fn read_valid_records<'de, A: SeqAccess<'de>>(self, mut array: A) -> Result<(), A::Error> {
+        let ArrayVisitor { field, out, depth } = self;
+        while let Some(record) = array.next_element::<&RawValue>()? {
+            let start = out.bytes.len();
+            let read =
+                record.deserialize_any(ValueVisitor { field, out: &mut *out, depth, packed: false, element: true });
+            out.check_capacity()?;
+            if let (Err(error), Some(repair)) = (read, &mut out.repair) {
+                repair.add_malformed(error);
+                out.bytes.truncate(start);
+            }
+        }
+        Ok(())
+    }
+}
+
 impl<'de> Visitor<'de> for ArrayVisitor<'_> {
     type Value = ();
 
@@ -241,22 +274,11 @@ impl<'de> Visitor<'de> for ArrayVisitor<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<(), A::Error> {
-        let ArrayVisitor { field, out, depth } = self;
-        if out.repair.is_some() && RECORDS.contains(&field.name) {
-            // Each record is parsed on its own, so that an invalid one can be skipped.
-            while let Some(record) = array.next_element::<&RawValue>()? {
-                let start = out.bytes.len();
-                let read =
-                    record.deserialize_any(ValueVisitor { field, out: &mut *out, depth, packed: false, element: true });
-                out.check_capacity()?;
-                if let (Err(error), Some(repair)) = (read, &mut out.repair) {
-                    repair.add_malformed(error);
-                    out.bytes.truncate(start);
-                }
-            }
-            return Ok(());
+        if self.out.is_tolerant() && RECORDS.contains(&self.field.name) {
+            return self.read_valid_records(array);
         }
 
+        let ArrayVisitor { field, out, depth } = self;
         let packed = !matches!(field.kind, Type::Message(_) | Type::Text | Type::Base64 | Type::Id(_));
         let start = out.bytes.len();
         loop {
@@ -267,12 +289,8 @@ impl<'de> Visitor<'de> for ArrayVisitor<'_> {
             out.check_capacity()?;
         }
         if packed && out.bytes.len() > start {
-            // Insert the length, and then the tag, before the packed values.
             out.insert_length(start);
-            let end = out.bytes.len();
-            out.tag(field, WIRE_LEN);
-            let tag = out.bytes.len() - end;
-            out.bytes[start..].rotate_right(tag);
+            out.insert_tag(start, field);
         }
         Ok(())
     }
@@ -367,7 +385,7 @@ impl ValueVisitor<'_> {
                 let value = fit!(u32);
                 self.fixed(value.to_le_bytes());
             }
-            Type::LogTime if self.out.repair.is_some() && u64::try_from(value).is_err() => {
+            Type::LogTime if self.out.is_tolerant() && u64::try_from(value).is_err() => {
                 // A time out of range is omitted, so the record gets its observed time, or else the time of receipt.
                 // The value of `timeUnixNano` is kept as an attribute.
                 if self.field.number == log_record::TIME_UNIX_NANO {
@@ -427,7 +445,7 @@ impl<'de> Visitor<'de> for ValueVisitor<'_> {
             return Ok(());
         }
         // 1e3 is an integer too. No integer type holds a value above 2^64.
-        let is_repairable_time = matches!(self.field.kind, Type::LogTime) && self.out.repair.is_some();
+        let is_repairable_time = matches!(self.field.kind, Type::LogTime) && self.out.is_tolerant();
         if is_repairable_time || value.fract() == 0.0 && value.abs() <= 18_446_744_073_709_551_616.0 {
             return self.integer(value as i128);
         }
@@ -444,7 +462,7 @@ impl<'de> Visitor<'de> for ValueVisitor<'_> {
             Type::Id(length) => match id(text, length) {
                 Some(id) => self.delimited(&id[16 - length..]),
                 // An empty ID is omitted, and in the tolerant pass an invalid one too.
-                None if text.is_empty() || self.out.repair.is_some() => {}
+                None if text.is_empty() || self.out.is_tolerant() => {}
                 None => return Err(self.invalid_value()),
             },
             Type::Double => {

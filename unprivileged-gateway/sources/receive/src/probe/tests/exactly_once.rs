@@ -153,7 +153,7 @@ fn a_window_too_large_for_one_profile_is_stored_in_pieces_and_each_piece_once() 
         let mut queue = super::super::stream_queue::StreamQueue::new(Signal::Profiles, true);
         let pieces =
             super::super::stacks::window(&head, &table.encode(), &from, limits).expect("the window is valid").pieces;
-        let item = super::super::stream_queue::QueuedFrame::Window {
+        let item = super::super::queued_frame::QueuedFrame::Window {
             seq: 3,
             start: [1; 16],
             origin: Box::new(super::super::stacks::WindowOrigin::new(&head, "n")),

@@ -1,8 +1,8 @@
 //! Tests input from a compromised probe, or from another program on its socket.
 
 use super::*;
-use crate::probe::inbox::FrameReader;
-use crate::probe::session::{Disconnect, ProbeContext, run};
+use crate::probe::inbox::{Disconnect, FrameReader};
+use crate::probe::session::{ProbeContext, run};
 use proptest::prelude::*;
 use tokio::io::AsyncWriteExt;
 use tokio_util::sync::CancellationToken;
