@@ -55,7 +55,7 @@ impl Watch {
     }
 
     /// Records the versions that are being loaded, regardless of what triggered the reload.
-    pub(super) fn read(&mut self, now: FileVersions) {
+    pub(super) fn mark_as_read(&mut self, now: FileVersions) {
         self.read = now;
     }
 }
@@ -88,7 +88,7 @@ mod tests {
             swap("..2");
             assert!(!watch.is_due(versions(&request, &[])), "the file may still be incomplete");
             assert!(watch.is_due(versions(&request, &[])));
-            watch.read(versions(&request, &[]));
+            watch.mark_as_read(versions(&request, &[]));
             assert!(!watch.is_due(versions(&request, &[])));
             swap("..1");
         }

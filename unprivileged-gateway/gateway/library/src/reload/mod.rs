@@ -89,13 +89,13 @@ pub struct Reloader {
 impl Reloader {
     /// Handles reloads until the gateway shuts down, then stops all components. It blocks on the disk, so it must have
     /// a thread of its own.
-    pub async fn run(mut self, mut requested: ReloadRequests, mut hang_up: Signal, stopped: CancellationToken) {
+    pub async fn run(mut self, mut api_reloads: ReloadRequests, mut hang_up: Signal, stopped: CancellationToken) {
         let mut versions = std::mem::take(&mut self.first_versions);
         versions.extend(files::versions(&Request::default(), &self.parts.secrets()));
         let mut poller = FilePoller::new(versions, self.parts.schedule());
-        while let Some(trigger) = self.next_trigger(&mut poller, &mut requested, &mut hang_up, &stopped).await {
+        while let Some(trigger) = self.next_trigger(&mut poller, &mut api_reloads, &mut hang_up, &stopped).await {
             self.systemd.reloading();
-            poller.watch.read(self.file_versions());
+            poller.watch.mark_as_read(self.file_versions());
             let Some(loaded) = stopped.run_until_cancelled(load(self.request.clone())).await else { break };
             let result = match loaded {
                 Ok(loaded) => self.apply(&loaded, trigger.name()).await,
@@ -110,7 +110,7 @@ impl Reloader {
     async fn next_trigger(
         &mut self,
         poller: &mut FilePoller,
-        requested: &mut ReloadRequests,
+        api_reloads: &mut ReloadRequests,
         hang_up: &mut Signal,
         stopped: &CancellationToken,
     ) -> Option<Trigger> {
@@ -122,7 +122,7 @@ impl Reloader {
                     self.parts.supervisor.check();
                 }
                 _ = hang_up.recv() => return Some(Trigger::HangUp),
-                Some(reply) = requested.recv() => return Some(Trigger::Request(reply)),
+                Some(reply) = api_reloads.recv() => return Some(Trigger::Request(reply)),
                 () = tokio::time::sleep_until(poller.next_poll.into()) => {
                     let is_due = poller.record_poll(self.file_versions());
                     if is_due {
