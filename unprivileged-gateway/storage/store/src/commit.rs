@@ -287,12 +287,13 @@ impl Worker {
                 self.check_wal();
             }
 
-            // A change of cursors alone may wait, because losing it only repeats a delivery.
-            let may_wait = self.schedule.is_relaxed() && written_at.elapsed() < self.schedule.cursor_delay();
-            let is_due = is_stopping || is_urgent || !may_wait || !self.has_only_cursors();
-            if is_due && self.commit(commit_started) {
-                written_at = commit_started;
+            if is_stopping || is_urgent || !self.may_postpone_commit(written_at) {
+                let has_written = self.commit(commit_started);
+                if has_written {
+                    written_at = commit_started;
+                }
             }
+
             // Receiving threads that have paused until this commit may read again.
             if had_paused_reader {
                 self.ended.notify();
@@ -323,6 +324,11 @@ impl Worker {
         }
     }
 
+    /// A change of cursors alone may wait for a while after the last write, because losing it only repeats a delivery.
+    fn may_postpone_commit(&self, written_at: Instant) -> bool {
+        self.schedule.is_relaxed() && written_at.elapsed() < self.schedule.cursor_delay() && self.has_only_cursors()
+    }
+
     fn has_only_cursors(&self) -> bool {
         let pending = self.log.pending();
         pending.cursors && pending.bytes == 0
@@ -333,14 +339,12 @@ impl Worker {
         let had_frames = self.log.pending().frames > 0;
         let was_writable = self.log.is_writable();
         let result = self.log.commit(now_ns());
-        let written = result.as_ref().ok().filter(|synced| synced.wrote()).map(wal::Synced::bytes);
-        if let Some(bytes) = written {
-            self.telemetry.synced(self.name, bytes);
-            self.schedule.note_activity();
-            self.shared.batches.send_if_modified(|total| {
-                let before = std::mem::replace(total, *total + bytes);
-                before / Committer::BATCH_BYTES < *total / Committer::BATCH_BYTES
-            });
+        let mut has_written = false;
+        if let Ok(synced) = &result
+            && synced.wrote()
+        {
+            self.count_synced_bytes(synced.bytes());
+            has_written = true;
         }
 
         match result {
@@ -363,7 +367,18 @@ impl Worker {
         }
 
         self.shared.rounds.send_modify(|rounds| *rounds += 1);
-        written.is_some()
+        has_written
+    }
+
+    /// Counts a write, and wakes the readers of [`Committer::batches`] if the total has reached another whole batch.
+    fn count_synced_bytes(&self, bytes: u64) {
+        self.telemetry.synced(self.name, bytes);
+        self.schedule.note_activity();
+        self.shared.batches.send_if_modified(|total| {
+            let batches_before = *total / Committer::BATCH_BYTES;
+            *total += bytes;
+            *total / Committer::BATCH_BYTES > batches_before
+        });
     }
 
     /// Reports a commit to the telemetry. `synced` is `None` if the commit has failed.

@@ -61,27 +61,27 @@ pub struct History {
 impl History {
     /// It must be called before the backlog is handed over.
     pub fn of(releases: &Arc<Releases>) -> Vec<History> {
-        let store = releases.store();
-        let of_shard = |shard: &SignalLog| {
-            let log = shard.log.clone();
-            let stats = log.stats();
-            let destinations =
-                stats.destinations.into_iter().filter(|destination| Role::of(&destination.id) != Role::View);
-            let mut remaining = log.segments();
-            remaining.retain(|segment| !log.is_handed_over(segment.seqs.end - 1));
-            History {
-                signal: shard.signal,
-                shard: shard.shard,
-                cursors: destinations.map(|destination| (destination.id, destination.cursor.seq)).collect(),
-                rules: Arc::new(HandedRules::of(releases, shard)),
-                end_seq: remaining.last().map_or(0, |segment| segment.seqs.end),
-                remaining,
-                taken: None,
-                clock: store.telemetry().clock().clone(),
-                log,
-            }
-        };
-        store.logs().filter(|shard| shard.signal != Signal::Metrics && shard.log.retains()).map(of_shard).collect()
+        let retaining = releases.store().logs().filter(|shard| shard.signal != Signal::Metrics && shard.log.retains());
+        retaining.map(|shard| History::of_shard(releases, shard)).collect()
+    }
+
+    fn of_shard(releases: &Arc<Releases>, shard: &SignalLog) -> History {
+        let log = shard.log.clone();
+        let stats = log.stats();
+        let destinations = stats.destinations.into_iter().filter(|destination| Role::of(&destination.id) != Role::View);
+        let mut remaining = log.segments();
+        remaining.retain(|segment| !log.is_handed_over(segment.seqs.end - 1));
+        History {
+            signal: shard.signal,
+            shard: shard.shard,
+            cursors: destinations.map(|destination| (destination.id, destination.cursor.seq)).collect(),
+            rules: Arc::new(HandedRules::of(releases, shard)),
+            end_seq: remaining.last().map_or(0, |segment| segment.seqs.end),
+            remaining,
+            taken: None,
+            clock: releases.store().telemetry().clock().clone(),
+            log,
+        }
     }
 
     /// Returns the segments to send, newest first.

@@ -350,27 +350,39 @@ fn move_needed(
     let mut reader = log.search_reader(backlog.start());
     while reader.position() < end_seq {
         let batch = reader.read(BATCH_BYTES)?;
-        let mut copies = Vec::new();
-        let mut passed = None;
+        let mut copy_seqs = Vec::new();
+        let mut new_floor = None;
         for mut frame in batch.frames.into_iter().take_while(|frame| frame.seq < end_seq) {
             if is_for(&recipient, &mut frame) {
-                // Every span is chosen, and the copier then applies the destination's conditions.
-                let copied = copier.copy(&frame, &mut |_, _| Some(0)).map_err(|refusal| refusal.message)?;
-                copies.extend(copied.ok_or("a frame is unreadable")?.seqs);
+                copy_seqs.extend(copy_needed_spans(&copier, &frame)?);
             }
-            passed = Some(frame.seq + 1);
+            new_floor = Some(frame.seq + 1);
         }
 
-        if !copies.is_empty() {
-            let _synced = log.commit(now_ns())?;
-            // This commit may have included frames of senders, whom only the commit thread notifies.
-            shard.committer.wake(0, true);
-        }
-        let is_synced = copies.iter().all(|seq| log.outcome(*seq) == Outcome::Synced);
-        match passed {
+        let is_synced = sync_copies(shard, &copy_seqs)?;
+        match new_floor {
             Some(seq) if is_synced => ledger.drop_below(seq, DropRule::Moved),
             _ => return Err("the copies are not synced".into()),
         }
     }
     Ok(())
+}
+
+/// Appends the spans of a frame that the destination needs, and returns the sequence numbers of the copies.
+fn copy_needed_spans(copier: &Copier, frame: &Frame) -> Result<Vec<u64>, Box<dyn Error>> {
+    // Every span is chosen, and the copier then applies the destination's conditions.
+    let copied = copier.copy(frame, &mut |_, _| Some(0)).map_err(|refusal| refusal.message)?;
+    let Some(copied) = copied else { return Err("a frame is unreadable".into()) };
+    Ok(copied.seqs)
+}
+
+/// Commits the copies on this thread, and returns whether all of them are synced.
+fn sync_copies(shard: &SignalLog, seqs: &[u64]) -> Result<bool, Box<dyn Error>> {
+    if seqs.is_empty() {
+        return Ok(true);
+    }
+    let _synced = shard.log.commit(now_ns())?;
+    // This commit may have included frames of senders, whom only the commit thread notifies.
+    shard.committer.wake(0, true);
+    Ok(seqs.iter().all(|seq| shard.log.outcome(*seq) == Outcome::Synced))
 }

@@ -1,5 +1,7 @@
 //! Attributes a stored frame to its senders. Only resources and labels are read; records are counted only in a request
 //! of several resources.
+//!
+//! A sender is identified by three *names*: its service, its namespace and its application. Any of them may be empty.
 
 use crate::incoming::IncomingFrame;
 use logs::file::LogFileInfo;
@@ -21,47 +23,66 @@ fn known_key(key: &[u8]) -> Option<&'static str> {
 
 pub(super) fn count(frame: &IncomingFrame, usage: &Usage) {
     let meta = &frame.intake_meta;
-    let add = |names: [&str; 3], amount| usage.add(frame.signal, names, amount, meta.received_at / 1_000_000);
     let whole = Amount { bytes: frame.body.iter().map(|part| part.len() as u64).sum(), records: frame.items.into() };
-    let top_level = |field| frame.body.iter().flat_map(move |part| children(part, field));
 
     match (frame.kind, &meta.file) {
         (FrameKind::OtlpLogs | FrameKind::OtlpTraces | FrameKind::OtlpMetrics, _) => {
-            let is_single = top_level(request::RESOURCE_GROUPS).nth(1).is_none();
-            for (at, resource) in top_level(request::RESOURCE_GROUPS).enumerate() {
-                let amount = if is_single {
-                    whole
-                } else {
-                    Amount { bytes: resource.len() as u64, records: records(frame.kind, resource) }
-                };
-                add(names(meta.enrichment_of(at).chain(naming_attributes(resource))), amount);
-            }
+            count_resources(frame, usage, whole)
         }
-        (FrameKind::Series, _) if meta.is_pushed() => {
-            let mut senders: HashMap<[&str; 3], Amount> = HashMap::new();
-            for series in top_level(write_request::TIMESERIES) {
-                let amount = senders.entry(names_of_series(series)).or_default();
-                amount.bytes += series.len() as u64;
-                amount.records += (children(series, time_series::SAMPLES).count()
-                    + children(series, time_series::HISTOGRAMS).count()) as u64;
-            }
-            for (names, amount) in senders {
-                add(names, amount);
-            }
-        }
+        (FrameKind::Series, _) if meta.is_pushed() => count_pushed_series(frame, usage),
         (FrameKind::Series, _) => {
             // All series of a scrape come from one target.
-            add(names_of_series(top_level(write_request::TIMESERIES).next().unwrap_or_default()), whole);
+            let first_series = top_level(frame, write_request::TIMESERIES).next().unwrap_or_default();
+            add(frame, usage, names_of_series(first_series), whole);
         }
         (_, Some(file)) => {
             let info = LogFileInfo::new(file, &meta.enrichment);
             let namespace = info.pod.as_ref().map(|pod| &*pod.namespace).or(info.written_label("namespace"));
             let service = info.service().unwrap_or(&info.root);
             let [_, _, application] = names(meta.enrichment_of(0));
-            add([service, namespace.unwrap_or_default(), application], whole);
+            add(frame, usage, [service, namespace.unwrap_or_default(), application], whole);
         }
-        (_, None) => add(names(meta.enrichment_of(0)), whole),
+        (_, None) => add(frame, usage, names(meta.enrichment_of(0)), whole),
     }
+}
+
+/// Attributes each resource of an OTLP request to its sender. `whole` is the amount of the entire request.
+fn count_resources(frame: &IncomingFrame, usage: &Usage, whole: Amount) {
+    let is_single = top_level(frame, request::RESOURCE_GROUPS).nth(1).is_none();
+    for (at, resource) in top_level(frame, request::RESOURCE_GROUPS).enumerate() {
+        let amount = if is_single {
+            whole
+        } else {
+            Amount { bytes: resource.len() as u64, records: records(frame.kind, resource) }
+        };
+        let attributes = frame.intake_meta.enrichment_of(at).chain(naming_attributes(resource));
+        add(frame, usage, names(attributes), amount);
+    }
+}
+
+/// Sums the series of a request by sender first, because each addition to `usage` takes a lock.
+fn count_pushed_series(frame: &IncomingFrame, usage: &Usage) {
+    let mut senders: HashMap<[&str; 3], Amount> = HashMap::new();
+    for series in top_level(frame, write_request::TIMESERIES) {
+        let amount = senders.entry(names_of_series(series)).or_default();
+        let samples = children(series, time_series::SAMPLES).count();
+        let histograms = children(series, time_series::HISTOGRAMS).count();
+        amount.bytes += series.len() as u64;
+        amount.records += (samples + histograms) as u64;
+    }
+    for (names, amount) in senders {
+        add(frame, usage, names, amount);
+    }
+}
+
+fn add(frame: &IncomingFrame, usage: &Usage, names: [&str; 3], amount: Amount) {
+    let received_ms = frame.intake_meta.received_at / 1_000_000;
+    usage.add(frame.signal, names, amount, received_ms);
+}
+
+/// Returns the values of a field of the request itself, from all parts of the frame's body.
+fn top_level(frame: &IncomingFrame, field: u32) -> impl Iterator<Item = &[u8]> {
+    frame.body.iter().flat_map(move |part| children(part, field))
 }
 
 /// Returns those string attributes of an encoded `Resource{Logs,Spans,Metrics}` that are among [`KEYS`].

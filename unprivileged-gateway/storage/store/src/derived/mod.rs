@@ -27,7 +27,7 @@ use metrics::derived::{Export, Instruments};
 use metrics::sum::{self, Change, Identity, Registry, SeriesAggregator};
 use model::envelope::{FrameKind, IntakeMetadata};
 use model::signal::Signal;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use spans::{SpanRequest, Spans};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -101,7 +101,7 @@ impl Sums {
 }
 
 /// Passes a frame of points through the stages, and appends it.
-type Append<'a> = &'a (dyn Fn(&IncomingFrame) -> Result<AppendResult, Refusal> + Sync);
+type AppendPoints<'a> = &'a (dyn Fn(&IncomingFrame) -> Result<AppendResult, Refusal> + Sync);
 
 /// The metrics that are derived from records. The locks are taken in the order of the fields.
 pub struct Derived {
@@ -117,6 +117,22 @@ pub struct Derived {
     /// Whether so many samples of sums wait that further ones are refused.
     is_behind: AtomicBool,
     disk: Arc<dyn Disk>,
+}
+
+/// A request's entry for the journal, ready to be appended.
+struct PreparedEntry<'a> {
+    entry: Entry,
+    /// The encoded entry, or `None` if the request needs no frame in the journal.
+    payload: Option<Vec<u8>>,
+    locked: LockedStages<'a>,
+}
+
+/// The state that an entry changes. It stays locked from before the append until the change is applied, so that a
+/// checkpoint includes both the frame and its change, or neither.
+enum LockedStages<'a> {
+    Neither,
+    Measured(MutexGuard<'a, Measured>),
+    Sums(MutexGuard<'a, Sums>),
 }
 
 /// The points that have been taken from the stages `metric`, and are not appended yet.
@@ -214,8 +230,8 @@ impl Derived {
 
     /// Whether a contribution must be stored. Values are of no use if a reload has just removed all stages.
     fn must_store(&self, Contribution { measured, summed }: &Contribution<'_>) -> bool {
-        !summed.is_empty()
-            || measured.iter().any(|values| !values.is_empty()) && !self.measured.lock().instruments.is_empty()
+        let has_values = measured.iter().any(|values| !values.is_empty());
+        !summed.is_empty() || (has_values && !self.measured.lock().instruments.is_empty())
     }
 
     fn is_empty(&self) -> bool {
@@ -226,6 +242,7 @@ impl Derived {
             && self.measured.lock().instruments.is_empty()
     }
 
+    /// Applies a change that may include *news*, which tell the registry what the stages `sum` have admitted.
     fn apply(&self, aggregator: &mut SeriesAggregator, mut change: Change) {
         if let Some(news) = change.news.take() {
             self.registry.lock().learn(&news);
@@ -269,9 +286,14 @@ impl Derived {
     }
 
     fn configure_sums(&self, config: &Config) {
-        let without = |stage: &config::Stage| Some((stage.name.clone(), stage.sum.as_ref()?.without.join(",")));
         let sums = &mut *self.sums.lock();
-        let earlier = std::mem::replace(&mut sums.stages, config.process.iter().filter_map(without).collect());
+        let earlier = std::mem::take(&mut sums.stages);
+        for stage in &config.process {
+            if let Some(sum) = &stage.sum {
+                sums.stages.insert(stage.name.clone(), sum.without.join(","));
+            }
+        }
+
         for (stage, labels) in &earlier {
             if sums.stages.get(stage) != Some(labels) {
                 sums.aggregator.end_gauges(stage, self.store.telemetry().clock().now_ms());
@@ -285,43 +307,75 @@ impl Derived {
     fn configure_measured(&self, config: &Config) {
         let Measured { instruments, schedules, ended, signals, .. } = &mut *self.measured.lock();
         *signals = config.process.iter().filter(|it| it.metric.is_some()).map(|it| it.signal.signal()).collect();
-        ended.extend(instruments.configure(config.instruments(&self.store.directory().node().to_string()), now_ns()));
+        let node = self.store.directory().node().to_string();
+        let last_values = instruments.configure(config.instruments(&node), now_ns());
+        ended.extend(last_values);
 
-        let schedule = |stage: &config::Stage| {
-            let old = schedules.get(&stage.name).copied();
-            Some((stage.name.clone(), Schedule::after(old, stage.metric.as_ref()?.interval)))
-        };
-        *schedules = config.process.iter().filter_map(schedule).collect();
+        let earlier = std::mem::take(schedules);
+        for stage in &config.process {
+            if let Some(metric) = &stage.metric {
+                let schedule = Schedule::after(earlier.get(&stage.name).copied(), metric.interval);
+                schedules.insert(stage.name.clone(), schedule);
+            }
+        }
     }
 
-    /// Calls `append` with the payload of the journal's frame for a request, if it needs one, and counts the request
-    /// if it is new. `has_frame` says that `append` stores its records too.
+    /// Stores what a request adds to the derived metrics, and counts it if the request is new.
+    ///
+    /// `append_request` writes to the WAL. It gets the payload of the journal's frame, if the request needs one.
+    /// `has_frame` says that it stores the request's records too.
     pub(crate) fn contribute(
         &self,
         contribution: Contribution<'_>,
         spans: Option<SpanRequest>,
         has_frame: bool,
-        append: impl FnOnce(Option<&[u8]>) -> Result<AppendResult, Refusal>,
+        append_request: impl FnOnce(Option<&[u8]>) -> Result<AppendResult, Refusal>,
     ) -> Result<AppendResult, Refusal> {
-        let Some(spans) = spans else { return self.add_to_stages(contribution, Entry::default(), append) };
-
-        let at = now_ns();
-        let entry = Entry { spans: self.spans.input_of(&spans, has_frame), at, ..Entry::default() };
-        // Spans are counted only after their sync, so they wait in a queue until then.
-        let result = self.spans.hold(spans, at, || self.add_to_stages(contribution, entry, append));
-        self.count_synced_spans();
+        let has_spans = spans.is_some();
+        let result = self.append_and_apply(contribution, spans, has_frame, append_request);
+        if has_spans {
+            self.count_synced_spans();
+        }
         result
     }
 
-    /// Does the part of [`Derived::contribute`] for `metric` and `sum`. `entry` already has the part for span metrics.
-    fn add_to_stages(
+    /// Builds the request's entry, appends it, and then applies it to the stages and queues the spans.
+    fn append_and_apply(
         &self,
         contribution: Contribution<'_>,
-        entry: Entry,
-        append: impl FnOnce(Option<&[u8]>) -> Result<AppendResult, Refusal>,
+        spans: Option<SpanRequest>,
+        has_frame: bool,
+        append_request: impl FnOnce(Option<&[u8]>) -> Result<AppendResult, Refusal>,
     ) -> Result<AppendResult, Refusal> {
+        let mut entry = Entry::default();
+        let mut queue_lock = None;
+        if let Some(spans) = &spans {
+            entry.at = now_ns();
+            entry.spans = self.spans.input_of(spans, has_frame);
+            queue_lock = self.spans.lock_queue_for_append();
+        }
+        let spans_at = entry.at;
+        let PreparedEntry { entry, payload, locked } = self.prepare_entry(contribution, entry)?;
+
+        let result = append_request(payload.as_deref())?;
+
+        match result {
+            AppendResult::New(_) => self.apply_and_unlock(entry, locked),
+            _ => drop(locked),
+        }
+        drop(payload);
+        // Spans are counted only after their sync, so they wait in a queue until then.
+        if let Some(spans) = spans {
+            self.spans.hold(spans, spans_at, result, queue_lock);
+        }
+        Ok(result)
+    }
+
+    /// Adds a contribution to an entry that has only its part for span metrics, and locks the state that it changes.
+    fn prepare_entry(&self, contribution: Contribution<'_>, entry: Entry) -> Result<PreparedEntry<'_>, Refusal> {
         if !self.must_store(&contribution) {
-            return if entry.spans.is_some() { append(Some(&entry.payload())) } else { append(None) };
+            let payload = if entry.spans.is_some() { Some(entry.payload()) } else { None };
+            return Ok(PreparedEntry { entry, payload, locked: LockedStages::Neither });
         }
 
         if !self.has_checkpoint.load(Relaxed) {
@@ -330,58 +384,53 @@ impl Derived {
             return Err(unavailable(RefusalReason::DiskFailed, message));
         }
 
-        // A stage `sum` applies only to metrics, and a stage `metric` only to other signals.
+        // A stage `sum` applies only to metrics, so a request with samples has neither values nor spans.
         if contribution.summed.is_empty() {
-            self.add_values(&contribution, entry, append)
+            Ok(self.prepare_values(&contribution, entry))
         } else {
-            self.add_samples(contribution.summed, append)
+            Ok(self.prepare_samples(contribution.summed))
         }
     }
 
-    /// Appends `entry` with the values for the stages `metric`, and counts them if the request is new.
-    fn add_values(
-        &self,
-        contribution: &Contribution<'_>,
-        entry: Entry,
-        append: impl FnOnce(Option<&[u8]>) -> Result<AppendResult, Refusal>,
-    ) -> Result<AppendResult, Refusal> {
+    /// Adds the values for the stages `metric` to `entry`.
+    fn prepare_values(&self, contribution: &Contribution<'_>, entry: Entry) -> PreparedEntry<'_> {
         let by_stage = contribution.measured.into_iter().flatten();
         let values = by_stage.map(|(stage, values)| (stage.to_string(), values.stored().clone()));
         let at = if entry.spans.is_some() { entry.at } else { now_ns() };
         let entry = Entry { measured: values.collect(), at, ..entry };
-        let payload = entry.payload();
-
-        // The lock covers the append, so that a checkpoint includes both the frame and its values, or neither.
-        let mut state = self.measured.lock();
-        let result = append(Some(&payload))?;
-        if let AppendResult::New(_) = result {
-            state.has_changed = true;
-            for (stage, values) in &entry.measured {
-                state.instruments.add(stage, values, entry.at);
-            }
-        }
-        Ok(result)
+        let payload = Some(entry.payload());
+        PreparedEntry { entry, payload, locked: LockedStages::Measured(self.measured.lock()) }
     }
 
-    /// Appends the change that samples make to the sums, and applies it if the request is new.
-    fn add_samples(
-        &self,
-        samples: Vec<sum::Part>,
-        append: impl FnOnce(Option<&[u8]>) -> Result<AppendResult, Refusal>,
-    ) -> Result<AppendResult, Refusal> {
+    /// Makes an entry with the change that samples make to the sums.
+    fn prepare_samples(&self, samples: Vec<sum::Part>) -> PreparedEntry<'_> {
         let now_ms = self.store.telemetry().clock().now_ms();
-        let sums = &mut *self.sums.lock();
+        let sums = self.sums.lock();
         let mut change = sums.aggregator.plan_samples(samples, sums.is_shared, now_ms);
         if sums.holds_samples(now_ms) {
             sums.aggregator.hold_all(&mut change);
         }
         let entry = Entry::of_sums(change);
-        let result = append(Some(&entry.payload()))?;
-        if let AppendResult::New(_) = result {
-            sums.aggregator.apply(entry.sums.unwrap_or_default());
-            self.note_memory(sums);
+        let payload = Some(entry.payload());
+        PreparedEntry { entry, payload, locked: LockedStages::Sums(sums) }
+    }
+
+    /// Counts the values or the samples of an entry that has just been appended.
+    fn apply_and_unlock(&self, entry: Entry, locked: LockedStages<'_>) {
+        match locked {
+            LockedStages::Neither => {}
+            LockedStages::Measured(mut measured) => {
+                measured.has_changed = true;
+                for (stage, values) in &entry.measured {
+                    measured.instruments.add(stage, values, entry.at);
+                }
+            }
+            LockedStages::Sums(mut sums) => {
+                // A change that is made of samples has no news for the registry.
+                sums.aggregator.apply(entry.sums.unwrap_or_default());
+                self.note_memory(&mut sums);
+            }
         }
-        Ok(result)
     }
 
     /// Appends a contribution whose records are not stored. `log` is the WAL of their signal, if that has one.
@@ -424,7 +473,7 @@ impl Derived {
 
     /// Appends the due points of the stages `metric`, and then notes the export in the journal. With `is_last`, all
     /// stages are due if anything has been counted.
-    pub(crate) async fn export_measured(&self, is_last: bool, append: Append<'_>) {
+    pub(crate) async fn export_measured(&self, is_last: bool, append: AppendPoints<'_>) {
         let DueExports { exports, entry, newest_frames } = self.take_due_exports(is_last);
         if exports.is_empty() {
             return;
@@ -436,13 +485,12 @@ impl Derived {
             let _ = self.store.wait_synced(receipt).await;
         }
         let frames = exports.into_iter().map(|export| frame_of(export, Source::Process)).collect();
-        self.append_derived_then(frames, append, || {
-            if let Ok(log) = self.store.log_for(Signal::Metrics) {
-                // If this fails, so have the frames, and a restart writes their values again.
-                let _ = self.append_entry(log, &entry.payload(), false);
-            }
-        })
-        .await;
+        let last_group = self.append_in_groups(frames, append).await;
+        if let Ok(log) = self.store.log_for(Signal::Metrics) {
+            // If this fails, so have the frames, and a restart writes their values again.
+            let _ = self.append_entry(log, &entry.payload(), false);
+        }
+        self.sync_and_count_exports(last_group).await;
     }
 
     fn take_due_exports(&self, is_last: bool) -> DueExports {
@@ -469,11 +517,11 @@ impl Derived {
         DueExports { exports, entry, newest_frames }
     }
 
-    /// Appends frames and waits for their syncs. A frame that is refused is dropped and counted.
-    /// It calls `after_last` before it waits for the last sync.
-    async fn append_derived_then(&self, frames: Vec<IncomingFrame>, append: Append<'_>, after_last: impl Fn()) {
+    /// Appends frames in groups of [`SYNC_BYTES`], and waits for the sync of each group but the last. It returns that
+    /// one for [`Derived::sync_and_count_exports`], so that the caller can first note the export in the journal.
+    async fn append_in_groups(&self, frames: Vec<IncomingFrame>, append: AppendPoints<'_>) -> Vec<AppendedExport> {
         let mut frames = frames.into_iter().peekable();
-        while frames.peek().is_some() {
+        loop {
             let mut appended: Vec<AppendedExport> = Vec::new();
             let mut bytes = 0;
             while bytes < SYNC_BYTES
@@ -485,12 +533,13 @@ impl Derived {
             }
 
             if frames.peek().is_none() {
-                after_last();
+                return appended;
             }
             self.sync_and_count_exports(appended).await;
         }
     }
 
+    /// Waits for the syncs of frames, and counts their points as accepted, or as dropped if they were refused.
     async fn sync_and_count_exports(&self, appended: Vec<AppendedExport>) {
         for AppendedExport { result, source, items, bytes } in appended {
             let synced = match result {

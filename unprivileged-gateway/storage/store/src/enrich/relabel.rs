@@ -178,17 +178,8 @@ impl ContainerRelabel {
             return cached.after.clone();
         }
 
-        // This gives values to the five meta labels, which come first in `OF_PATH`.
-        let of_path = OF_PATH.into_iter().zip([namespace, name, uid, container, &path]);
-        let of_path = of_path.map(|(name, value)| (name.to_owned(), value.clone()));
-        // The API lists no ephemeral container among the others.
-        let unlisted = Container { name: container.clone(), ..Container::default() };
-        let origin = pod.as_ref().map_or(Origin::UnknownPod, |pod| {
-            Origin::Container(pod, pod.containers.iter().find(|it| it.name == *container).unwrap_or(&unlisted))
-        });
-        let all: Pairs = labels.iter().cloned().chain(of_path).collect();
         let may_drop = if has_all_metadata { MayDrop::AnyRule } else { MayDrop::OnlyByPath };
-        let after = self.apply(&all, origin, may_drop);
+        let after = self.apply_to_file(&labels, file, &path, pod.as_deref(), may_drop);
 
         // While a known pod lacks its namespace or node, the result is not cached. Their arrival can change it
         // without changing the pod or the labels, which are all that the cache compares.
@@ -199,6 +190,27 @@ impl ContainerRelabel {
             by_file.insert(path, Cached { pod: current, before: labels, after: after.clone() });
         }
         after
+    }
+
+    /// Applies the rules to the labels of a log file and to the meta labels that its `path` provides.
+    fn apply_to_file(
+        &self,
+        labels: &Pairs,
+        file: &PodLogPath,
+        path: &str,
+        pod: Option<&Pod>,
+        may_drop: MayDrop,
+    ) -> Option<Pairs> {
+        // These are the values of the five meta labels, which come first in `OF_PATH`.
+        let values: [&str; 5] = [&file.namespace, &file.pod, &file.uid, &file.container, path];
+        let of_path = OF_PATH.into_iter().zip(values).map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let all: Pairs = labels.iter().cloned().chain(of_path).collect();
+        let Some(pod) = pod else { return self.apply(&all, Origin::UnknownPod, may_drop) };
+
+        // The API lists no ephemeral container among the others.
+        let unlisted = Container { name: file.container.clone(), ..Container::default() };
+        let container = pod.containers.iter().find(|it| it.name == file.container).unwrap_or(&unlisted);
+        self.apply(&all, Origin::Container(pod, container), may_drop)
     }
 
     fn namespace_and_node_labels(&self, pod: &Pod) -> Pairs {

@@ -53,9 +53,21 @@ fn table<T: Default>(entries: impl IntoIterator<Item = T>) -> Vec<T> {
 }
 
 /// Maps a pprof id to its index in a [`table`].
-fn indices(ids: impl Iterator<Item = u64>) -> impl Fn(u64) -> i32 {
-    let indices: HashMap<u64, i32> = ids.zip(1..).collect();
-    move |id| indices.get(&id).copied().unwrap_or(0)
+struct Indices(HashMap<u64, i32>);
+
+impl Indices {
+    fn of(ids: impl Iterator<Item = u64>) -> Indices {
+        Indices(ids.zip(1..).collect())
+    }
+
+    /// An unknown id gets the index of the empty entry.
+    fn index_of(&self, id: u64) -> i32 {
+        self.0.get(&id).copied().unwrap_or(0)
+    }
+}
+
+fn convert_line(line: &pprof::Line, functions: &Indices) -> otlp::Line {
+    otlp::Line { function_index: functions.index_of(line.function_id), line: line.line, column: 0 }
 }
 
 /// Strings keep their indices, and sample N has stack N + 1.
@@ -69,11 +81,10 @@ struct Dictionary {
 
 impl Dictionary {
     fn of(source: &pprof::Profile) -> Dictionary {
-        let mapping = indices(source.mappings.iter().map(|mapping| mapping.id));
-        let function = indices(source.functions.iter().map(|function| function.id));
-        let location = indices(source.locations.iter().map(|location| location.id));
-        let line =
-            |line: &pprof::Line| otlp::Line { function_index: function(line.function_id), line: line.line, column: 0 };
+        let mappings = Indices::of(source.mappings.iter().map(|mapping| mapping.id));
+        let functions = Indices::of(source.functions.iter().map(|function| function.id));
+        let locations = Indices::of(source.locations.iter().map(|location| location.id));
+
         let tables = otlp::ProfilesDictionary {
             string_table: source.strings.iter().map(|text| String::from_utf8_lossy(text).into_owned()).collect(),
             function_table: table(source.functions.iter().map(|function| otlp::Function {
@@ -83,13 +94,13 @@ impl Dictionary {
                 start_line: function.start_line,
             })),
             location_table: table(source.locations.iter().map(|location| otlp::Location {
-                mapping_index: mapping(location.mapping_id),
+                mapping_index: mappings.index_of(location.mapping_id),
                 address: location.address,
-                lines: location.lines.iter().map(line).collect(),
+                lines: location.lines.iter().map(|line| convert_line(line, &functions)).collect(),
                 attribute_indices: Vec::new(),
             })),
             stack_table: table(source.samples.iter().map(|sample| otlp::Stack {
-                location_indices: sample.location_ids.iter().copied().map(&location).collect(),
+                location_indices: sample.location_ids.iter().map(|id| locations.index_of(*id)).collect(),
             })),
             mapping_table: table([]),
             link_table: table([]),

@@ -25,10 +25,12 @@ use config::Config;
 use frames::quarantine::{EncodeError, head, markers, retaining_destination};
 use model::signal::Signal;
 use parking_lot::{Mutex, MutexGuard};
+use std::iter::Peekable;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
+use std::vec;
 use telemetry::{Telemetry, now_ns};
 use wal::inspect::LogView;
 use wal::{Appended, Codec, DestinationId, Frame, NewFrame, Outcome, QUARANTINE, Refused, Stream};
@@ -206,35 +208,41 @@ impl QuarantineLog {
         let mut unsynced = unsynced.into_iter().peekable();
 
         while unsynced.peek().is_some() {
-            let mut appended = Vec::new();
-            let mut bytes = 0;
-            let mut last_refusal = None;
-            while bytes < GROUP_BYTES
-                && let Some(item) = unsynced.next()
-            {
-                match self.append_item(item) {
-                    Ok(seq) => appended.push((item, seq)),
-                    Err(refusal) => {
-                        last_refusal = Some(refusal);
-                        break;
-                    }
-                }
-                bytes += item.bytes();
-            }
-
-            self.request_sync();
-            for (item, seq) in appended {
-                match self.wait_synced(seq).await {
-                    Ok(()) => item.is_kept.0.store(true, Relaxed),
-                    Err(refusal) => last_refusal = Some(refusal),
-                }
-            }
-
-            if let Some(refusal) = last_refusal {
-                return Err(refusal);
-            }
+            self.keep_next_group(&mut unsynced).await?;
         }
         Ok(())
+    }
+
+    /// Appends items up to [`GROUP_BYTES`] or the first refusal, and marks those that are then synced.
+    async fn keep_next_group(&self, unsynced: &mut Peekable<vec::IntoIter<&QuarantineItem>>) -> Result<(), Refusal> {
+        let mut appended = Vec::new();
+        let mut bytes = 0;
+        let mut last_refusal = None;
+        while bytes < GROUP_BYTES
+            && let Some(item) = unsynced.next()
+        {
+            match self.append_item(item) {
+                Ok(seq) => appended.push((item, seq)),
+                Err(refusal) => {
+                    last_refusal = Some(refusal);
+                    break;
+                }
+            }
+            bytes += item.bytes();
+        }
+
+        self.request_sync();
+        for (item, seq) in appended {
+            match self.wait_synced(seq).await {
+                Ok(()) => item.is_kept.0.store(true, Relaxed),
+                Err(refusal) => last_refusal = Some(refusal),
+            }
+        }
+
+        match last_refusal {
+            Some(refusal) => Err(refusal),
+            None => Ok(()),
+        }
     }
 
     fn append_item(&self, item: &QuarantineItem) -> Result<u64, Refusal> {

@@ -164,21 +164,26 @@ impl Releases {
             let _turn = releases.turn.lock();
             let error = search::run(&releases, &runtime, &config, &request, &frames, &reporter.0).err();
 
-            let ReleaseResponse { logs, spans, is_cut, .. } = *reporter.0.borrow();
-            let Selection { trace_id, namespace, pod, service, .. } = &request.selection;
-            let trace_id = trace_id.map(|id| format!("{:032x}", u128::from_be_bytes(id)));
-            let rule = &request.rule;
-            if let Some(error) = &error {
-                tracing::warn!(trace_id, namespace, pod, service, rule, logs, spans, error, "a release is incomplete");
-            } else if logs + spans > 0 && !request.is_dry_run {
-                tracing::info!(trace_id, namespace, pod, service, rule, logs, spans, is_cut, "released records");
-            }
+            log_result(&request, &reporter, error.as_deref());
             reporter.finish(error);
         });
         if let Err(error) = spawned {
             tracing::error!(%error, "failed to spawn the thread of a release");
         }
         progress
+    }
+}
+
+/// Logs a release that has failed or has copied any records.
+fn log_result(request: &ReleaseRequest, reporter: &Reporter, error: Option<&str>) {
+    let ReleaseResponse { logs, spans, is_cut, .. } = *reporter.0.borrow();
+    let Selection { trace_id, namespace, pod, service, .. } = &request.selection;
+    let trace_id = trace_id.map(|id| format!("{:032x}", u128::from_be_bytes(id)));
+    let rule = &request.rule;
+    if let Some(error) = error {
+        tracing::warn!(trace_id, namespace, pod, service, rule, logs, spans, error, "a release is incomplete");
+    } else if logs + spans > 0 && !request.is_dry_run {
+        tracing::info!(trace_id, namespace, pod, service, rule, logs, spans, is_cut, "released records");
     }
 }
 

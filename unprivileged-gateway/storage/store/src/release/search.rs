@@ -117,8 +117,9 @@ pub(super) fn run(
             }
 
             report_oldest_frame(progress, &shard.log)?;
-            let unsynced = if request.is_dry_run { None } else { Some(Vec::new()) };
-            let writer = CopyWriter { releases, runtime, shard, progress, unsynced, unsynced_bytes: 0 };
+            let is_dry_run = request.is_dry_run;
+            let writer =
+                CopyWriter { releases, runtime, shard, progress, is_dry_run, unsynced: Vec::new(), unsynced_bytes: 0 };
             let mut search = ShardSearch { finder, targets, writer, allowance, deadline };
             let assembler = file_lines::assembler(file_lines::open_line_bytes(config), OTLP_LINE_BYTES);
             search.run(&frames(signal, &shard.log)?, &assembler)?;
@@ -278,7 +279,9 @@ impl RecordCollector<'_, '_> {
 
     /// Always returns `true`, so that a walk continues.
     fn add_line(&mut self, line: &Line<'_>, is_of_chunk: bool) -> bool {
-        self.file.take_if(|file| !Arc::ptr_eq(&file.source, &line.source));
+        if self.file.as_ref().is_some_and(|file| !Arc::ptr_eq(&file.source, &line.source)) {
+            self.file = None;
+        }
         let CurrentFile { intake_meta, labels, first_extract, .. } = self.file.get_or_insert_with(|| CurrentFile {
             source: line.source.clone(),
             labels: labels_of(self.finder.files, &line.source),
@@ -323,7 +326,20 @@ impl ShardSearch<'_> {
     fn run(&mut self, ranges: &[FrameRange], assembler: &LineAssembler) -> Result<(), String> {
         let log = &self.writer.shard.log;
         let notes = &self.writer.releases.notes;
-        let mut copies = notes.copies(log).map_err(unreadable)?;
+        self.note_earlier_copies(ranges, assembler)?;
+
+        // The copies made so far are synced and listed even if the search fails.
+        let searched = ranges.iter().try_for_each(|range| self.copy_range(range, assembler.new_empty()));
+        let synced = self.writer.sync();
+        // Listing the new copies now saves the next release from reading everything that arrives until then.
+        let listed = notes.copies(log).map(drop).map_err(unreadable);
+        searched.and(synced).and(listed)
+    }
+
+    /// Tells each target which of the selected records it has already got as copies.
+    fn note_earlier_copies(&mut self, ranges: &[FrameRange], assembler: &LineAssembler) -> Result<(), String> {
+        let log = &self.writer.shard.log;
+        let mut copies = self.writer.releases.notes.copies(log).map_err(unreadable)?;
         // The copies of a sampler are not listed. Like all others, they lie after their originals.
         if let Some(first) = ranges.first()
             && self.targets.iter().any(Target::is_sampled)
@@ -333,13 +349,7 @@ impl ShardSearch<'_> {
         for range in copies {
             read_frames(log, range, &mut |found| self.note_copy(found, assembler))?;
         }
-
-        // The copies made so far are synced and listed even if the search fails.
-        let searched = ranges.iter().try_for_each(|range| self.copy_range(range, assembler.new_empty()));
-        let synced = self.writer.sync();
-        // Listing the new copies now saves the next release from reading everything that arrives until then.
-        let listed = notes.copies(log).map(drop).map_err(unreadable);
-        searched.and(synced).and(listed)
+        Ok(())
     }
 
     fn copy_range(&mut self, range: &FrameRange, mut assembler: LineAssembler) -> Result<(), String> {
@@ -440,8 +450,10 @@ struct CopyWriter<'a> {
     runtime: &'a Handle,
     shard: &'a SignalLog,
     progress: &'a watch::Sender<ReleaseResponse>,
-    /// The copies that are not counted yet. It is `None` in a dry run, which appends nothing.
-    unsynced: Option<Vec<UnsyncedCopy>>,
+    /// A dry run counts the records at once, and appends nothing.
+    is_dry_run: bool,
+    /// The copies that are not counted yet.
+    unsynced: Vec<UnsyncedCopy>,
     unsynced_bytes: usize,
 }
 
@@ -457,10 +469,10 @@ impl CopyWriter<'_> {
         let items = extract.items;
         let bytes = extract.body.len();
         let row = ensure_row(self.progress, &target.id);
-        let Some(unsynced) = &mut self.unsynced else {
+        if self.is_dry_run {
             self.count(row, items.into());
             return Ok(());
-        };
+        }
 
         let releases = self.releases;
         let SignalLog { log, committer, .. } = self.shard;
@@ -472,7 +484,7 @@ impl CopyWriter<'_> {
             unreachable!("a frame without an origin is always new")
         };
 
-        unsynced.push(UnsyncedCopy { receipt: Receipt::new(self.shard, seq), row, records: items.into() });
+        self.unsynced.push(UnsyncedCopy { receipt: Receipt::new(self.shard, seq), row, records: items.into() });
         committer.wake(log.pending().bytes, true);
         self.unsynced_bytes += bytes;
         if self.unsynced_bytes >= UNSYNCED_BYTES_MAX { self.sync() } else { Ok(()) }
@@ -480,8 +492,7 @@ impl CopyWriter<'_> {
 
     fn sync(&mut self) -> Result<(), String> {
         self.unsynced_bytes = 0;
-        let Some(unsynced) = &mut self.unsynced else { return Ok(()) };
-        for UnsyncedCopy { receipt, row, records } in std::mem::take(unsynced) {
+        for UnsyncedCopy { receipt, row, records } in std::mem::take(&mut self.unsynced) {
             self.runtime.block_on(self.releases.store.wait_synced(receipt)).map_err(|refusal| refusal.message)?;
             self.count(row, records);
         }
@@ -497,8 +508,9 @@ impl CopyWriter<'_> {
             response.logs += logs;
             response.spans += spans;
             let ledger = self.shard.ledgers().values().find(|ledger| ledger.id.as_str() == own.destination).cloned();
-            let is_dry_run = self.unsynced.is_none();
-            if !is_dry_run && let Some(ledger) = ledger {
+            if !self.is_dry_run
+                && let Some(ledger) = ledger
+            {
                 ledger.account().released(self.shard.signal, records);
             }
         });

@@ -14,10 +14,10 @@
 
 use super::journal::{Entry, Positions, SpanInput, SpanStep};
 use super::span_state::SpanState;
-use super::{Append, Derived};
+use super::{AppendPoints, Derived};
 use super::{Schedule, frame_of};
 use crate::frame_codec::{self, DecodedFrame};
-use crate::incoming::{IncomingFrame, Refusal};
+use crate::incoming::IncomingFrame;
 use crate::process::{ProcessedFrame, Stages};
 use crate::{AppendResult, Receipt, Relayed, Store};
 use bytes::Bytes;
@@ -26,7 +26,7 @@ use metrics::spans::{Analyzer, Batch, Export, Facts, Input, Settings};
 use model::counted::Counted;
 use model::envelope::{self, FrameKind, IntakeMetadata};
 use model::signal::Signal;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -65,7 +65,7 @@ impl Unsynced {
 
 /// The held requests in the order of their appends.
 #[derive(Default)]
-struct UnsyncedQueue {
+pub(super) struct UnsyncedQueue {
     requests: VecDeque<Unsynced>,
     bytes: usize,
 }
@@ -198,29 +198,32 @@ impl Spans {
         })
     }
 
-    /// Calls `append`, and holds the request until its frame is synced. `at` is the time in its entry of the journal.
-    pub(super) fn hold(
-        &self,
+    /// The journal needs the queue in the order of the WAL, so this lock is held across the append. If only the local
+    /// view counts, there is no journal, and this returns `None` so that the shards append in parallel.
+    pub(super) fn lock_queue_for_append(&self) -> Option<MutexGuard<'_, UnsyncedQueue>> {
+        let has_journal = !self.counts().is_empty();
+        if has_journal { Some(self.unsynced.lock()) } else { None }
+    }
+
+    /// Holds a request until its frame is synced. `at` is the time in its entry of the journal, `result` is that of its
+    /// append, and `early_lock` comes from [`Spans::lock_queue_for_append`].
+    pub(super) fn hold<'a>(
+        &'a self,
         spans: SpanRequest,
         at: u64,
-        append: impl FnOnce() -> Result<AppendResult, Refusal>,
-    ) -> Result<AppendResult, Refusal> {
-        // The journal needs the queue in the order of the WAL, so the lock is held across the append. If only the local
-        // view counts, there is no journal, and the lock is taken later so that the shards append in parallel.
-        let has_journal = !self.counts().is_empty();
-        let early_lock = if has_journal { Some(self.unsynced.lock()) } else { None };
-        let result = append()?;
+        result: AppendResult,
+        early_lock: Option<MutexGuard<'a, UnsyncedQueue>>,
+    ) {
         let mut unsynced = early_lock.unwrap_or_else(|| self.unsynced.lock());
 
         let receipt = match result {
             AppendResult::New(receipt) => Some(receipt),
             AppendResult::Dropped => None,
             // The request is a repeat, or will be sent again.
-            _ => return Ok(result),
+            _ => return,
         };
         unsynced.bytes += spans.bytes();
         unsynced.requests.push_back(Unsynced { receipt, at, spans });
-        Ok(result)
     }
 }
 
@@ -357,17 +360,20 @@ impl Derived {
 
     /// Resolves the halves whose time is up, and appends the metrics that are due. With `is_last`, all that have
     /// changed are due. Calls must not overlap, because the points of a series must stay in order.
-    pub(crate) async fn export_span_metrics(&self, is_last: bool, append: Append<'_>) {
+    pub(crate) async fn export_span_metrics(&self, is_last: bool, append: AppendPoints<'_>) {
         let spans = &self.spans;
         self.count_synced_spans();
         let exports = self.take_due_points(is_last);
         spans.new_facts.notify_one();
 
+        if exports.is_empty() {
+            return;
+        }
+
         let frames = exports.into_iter().map(|export| frame_of(export, Source::SpanMetrics)).collect();
-        self.append_derived_then(frames, append, || {
-            self.journal_step(&spans.state.lock(), SpanStep { has_written: true, ..SpanStep::default() }, now_ns());
-        })
-        .await;
+        let last_group = self.append_in_groups(frames, append).await;
+        self.journal_step(&spans.state.lock(), SpanStep { has_written: true, ..SpanStep::default() }, now_ns());
+        self.sync_and_count_exports(last_group).await;
     }
 
     /// Returns the step that expires halves and makes the due exports, and advances the schedules of those.

@@ -45,22 +45,28 @@ impl Releases {
         *self.selections.lock() = config.send.all().map(|(name, to)| Selection::of(config, name, to)).collect();
         for shard in self.store.logs() {
             for cursor in shard.log.unconfigured().iter().filter(|id| Role::of(id) == Role::Sampler) {
-                if self.keep_undecided(shard, cursor) {
+                let has_copied_all = self.keep_undecided(shard, cursor);
+                if has_copied_all {
                     // After a failure, the cursor is found again at the next reload or start.
                     let _ = shard.log.forget(cursor, now_ns());
                 }
             }
         }
 
+        self.retire_sampler_files(config);
+    }
+
+    /// Moves the directory of a renamed destination's sampler, and removes those that no sampler uses any more.
+    fn retire_sampler_files(&self, config: &Config) {
         let volume = self.store.directory().volume();
+        let sampled: Vec<_> = config.send.otlp.iter().filter(|(_, to)| to.tail_sampling.is_some()).collect();
         for name in volume.directories(SAMPLER) {
-            let sampled = || config.send.otlp.iter().filter(|(_, to)| to.tail_sampling.is_some());
-            if sampled().any(|(own, _)| *own == name) {
+            if sampled.iter().any(|(own, _)| **own == name) {
                 continue;
             }
             let path = format!("{SAMPLER}/{name}");
             // The files only help with late spans, so a failure loses nothing.
-            let _ = match sampled().find(|(_, to)| to.common.was.as_ref() == Some(&name)) {
+            let _ = match sampled.iter().find(|(_, to)| to.common.was.as_ref() == Some(&name)) {
                 Some((new, _)) => volume.rename_directory(&path, &format!("{SAMPLER}/{new}")),
                 None => volume.remove_directory(&path),
             };
@@ -101,16 +107,19 @@ fn copy_undecided(copier: &Copier, cursor: &DestinationId) -> Result<(), Box<dyn
         let items = frames.iter().map(|frame| u64::from(frame.items)).sum();
         let is_last = reader.position() >= shard.log.stats().synced_seq;
 
-        frames.retain_mut(|frame| is_needed && copier.role(frame).is_undecided());
-        for frame in &frames {
-            // The closure chooses every span.
-            copier.copy(frame, &mut |_, _| Some(0)).map_err(|refusal| refusal.message)?;
+        let mut had_undecided = false;
+        for frame in &mut frames {
+            if is_needed && copier.role(frame).is_undecided() {
+                had_undecided = true;
+                // The closure chooses every span.
+                copier.copy(frame, &mut |_, _| Some(0)).map_err(|refusal| refusal.message)?;
+            }
         }
 
         let _synced = shard.log.commit(now_ns())?;
         shard.log.advance(cursor, reader.position(), items, 0);
         // Copies extend the WAL, so after making any, another round must pass them.
-        if frames.is_empty() && is_last {
+        if is_last && !had_undecided {
             return Ok(());
         }
     }

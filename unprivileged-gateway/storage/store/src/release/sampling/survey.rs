@@ -38,6 +38,22 @@ impl Sample {
         }
     }
 
+    /// Adds the traces of a frame, unless it is unreadable or has arrived before `from_ms`.
+    fn add_frame(&mut self, frame: &wal::Frame, summariser: &Summariser, from_ms: u64) {
+        let Ok(decoded) = frame_codec::open(frame) else { return };
+        let intake_meta = &decoded.intake_meta;
+        let arrived_ms = intake_meta.received_at / 1_000_000;
+        if decoded.kind != FrameKind::OtlpTraces || arrived_ms < from_ms {
+            return;
+        }
+
+        let source = intake_meta.source_name(decoded.kind);
+        let fields = FrameFields::of(&source, intake_meta);
+        summariser.summarise(fields, &decoded.raw, intake_meta, &mut |id, summary: &Summary| {
+            self.add(id, summary, arrived_ms)
+        });
+    }
+
     fn narrow(&mut self, zeros: u32) {
         self.zeros = self.zeros.max(zeros.min(32));
         self.traces.retain(|key, _| key.leading_zeros() >= self.zeros);
@@ -82,16 +98,7 @@ impl Releases {
             // A segment that has been deleted meanwhile is no longer stored.
             let frames = log.read_segment(&segment, segment.offsets.clone()).into_iter().flatten();
             for (_, frame) in frames.filter(|(_, frame)| !is_copy(frame) && !log.is_handed_over(frame.seq)) {
-                let Some(decoded) = frame_codec::open(&frame).ok().filter(|it| it.kind == FrameKind::OtlpTraces) else {
-                    continue;
-                };
-                let intake_meta = &decoded.intake_meta;
-                let arrived_ms = intake_meta.received_at / 1_000_000;
-                let source = intake_meta.source_name(decoded.kind);
-                if arrived_ms >= from_ms {
-                    let add = &mut |id, summary: &Summary| sample.add(id, summary, arrived_ms);
-                    summariser.summarise(FrameFields::of(&source, intake_meta), &decoded.raw, intake_meta, add);
-                }
+                sample.add_frame(&frame, summariser, from_ms);
             }
         }
         sample
