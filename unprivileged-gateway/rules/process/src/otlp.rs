@@ -305,7 +305,7 @@ impl<'p, 'a> GroupPass<'p, 'a> {
         mut self,
         visit: &mut dyn FnMut(&RecordView<'_>, &mut RuleTally<'_>),
     ) -> Result<bool, EditError> {
-        let GroupPass { rule, frame, max, group, .. } = self;
+        let GroupPass { rule, frame, .. } = self;
         if rule.later_redactions.is_empty() {
             return self.records(&mut |record, tally| {
                 visit(record, tally);
@@ -313,28 +313,10 @@ impl<'p, 'a> GroupPass<'p, 'a> {
             });
         }
 
-        let shared = self.shared();
+        let selected = self.count_and_copy_selected()?;
+        let groups = self.apply_later_redactions(selected)?;
+
         let tally = &mut self.rule_tally();
-        let selected = walk(shared, &mut |record| {
-            let is_selected = tally.selects(record);
-            tally.count(if is_selected { Effect::Matched } else { Effect::Unmatched }, 1);
-            Ok(if is_selected { FieldEdit::Keep } else { FieldEdit::Drop })
-        })?;
-        let mut groups = match selected {
-            EditResult::Same => vec![group.clone()],
-            EditResult::New(content) => vec![group.with_content(content)],
-            EditResult::Removed => Vec::new(),
-        };
-
-        let uncounted = &mut Tally::default();
-        for rule in &rule.later_redactions {
-            let mut out = Vec::new();
-            for group in &groups {
-                rule.kind.otlp(GroupPass { rule, frame, group, tally: uncounted, out: &mut out, max })?;
-            }
-            groups = out;
-        }
-
         for group in &groups {
             walk(GroupContext::of(rule.signal, frame, &group.content, &group.enrichment), &mut |record| {
                 visit(record, tally);
@@ -342,6 +324,37 @@ impl<'p, 'a> GroupPass<'p, 'a> {
             })?;
         }
         Ok(self.finish(None, None))
+    }
+
+    /// Counts each record, and returns a copy of the resource with only the selected ones, unless that leaves none.
+    fn count_and_copy_selected(&mut self) -> Result<Vec<ResourceGroup<'a>>, EditError> {
+        let shared = self.shared();
+        let tally = &mut self.rule_tally();
+        let selected = walk(shared, &mut |record| {
+            let is_selected = tally.selects(record);
+            tally.count(if is_selected { Effect::Matched } else { Effect::Unmatched }, 1);
+            Ok(if is_selected { FieldEdit::Keep } else { FieldEdit::Drop })
+        })?;
+        Ok(match selected {
+            EditResult::Same => vec![self.group.clone()],
+            EditResult::New(content) => vec![self.group.with_content(content)],
+            EditResult::Removed => Vec::new(),
+        })
+    }
+
+    /// Nothing is counted here, because those stages still run on the request itself. They may split a resource.
+    fn apply_later_redactions(&self, mut groups: Vec<ResourceGroup<'a>>) -> Result<Vec<ResourceGroup<'a>>, EditError> {
+        let GroupPass { frame, max, .. } = *self;
+        let uncounted = &mut Tally::default();
+        for rule in &self.rule.later_redactions {
+            let mut out = Vec::new();
+            for group in &groups {
+                rule.kind.otlp(GroupPass { rule, frame, group, tally: uncounted, out: &mut out, max })?;
+            }
+            groups = out;
+        }
+
+        Ok(groups)
     }
 
     /// Replaces the resource with several. Each has its content, and its enrichment if that has changed.
@@ -391,6 +404,9 @@ impl<'p, 'a> GroupPass<'p, 'a> {
     }
 
     /// Rewrites the selected records, and the levels that they share.
+    ///
+    /// If `set` writes a resource attribute and selects `a` of the records `a` and `b`, the output is the old resource
+    /// with `b`, and then the changed one with `a`. Nothing is split if the shared levels stay as they are.
     pub(crate) fn rewrite(mut self, rewrite: &dyn AttributeRewrite) -> Result<bool, EditError> {
         let shared = self.shared();
         let original = shared.resource_group;

@@ -38,6 +38,14 @@ pub enum Choice<'a> {
     Add(&'a str, &'a str),
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    /// The records are only visited, and the result of the walk is of no use.
+    Visit,
+    /// The chosen records are written to the result.
+    Select,
+}
+
 enum Form<'a> {
     Otlp(&'a RecordView<'a>),
     Line(LineRecord<'a>, &'a record::Record<'a>),
@@ -53,9 +61,8 @@ pub struct Stored<'a> {
 
 impl StoredFrame<'_> {
     pub fn visit(&self, visit: &mut dyn FnMut(&Stored<'_>)) {
-        let copies = false;
         // A stored request has been validated, and the rest of a damaged one is skipped.
-        let _ = self.walk(copies, &mut |record| {
+        let _ = self.walk(Mode::Visit, &mut |record| {
             visit(record);
             Choice::Keep
         });
@@ -63,60 +70,80 @@ impl StoredFrame<'_> {
 
     /// Returns the chosen records, without the metadata of series.
     pub fn select<'c>(&self, choose: &mut dyn FnMut(&Stored<'_>) -> Choice<'c>) -> Result<Part, EditError> {
-        let copies = true;
-        self.walk(copies, choose)
+        self.walk(Mode::Select, choose)
     }
 
-    /// Calls `choose` for each record. The chosen records are written to the result only if `copies` is set.
-    fn walk<'c>(&self, copies: bool, choose: &mut dyn FnMut(&Stored<'_>) -> Choice<'c>) -> Result<Part, EditError> {
+    /// Calls `choose` for each record.
+    fn walk<'c>(&self, mode: Mode, choose: &mut dyn FnMut(&Stored<'_>) -> Choice<'c>) -> Result<Part, EditError> {
         let frame = FrameFields::of(self.source, self.intake_meta);
         let sender = hash_parts(0, [frame.source.as_bytes(), frame.sender_tenant.as_bytes()]);
-        let mut part = Part::default();
+
         match self.kind {
-            FrameKind::OtlpLogs => return self.walk_otlp(StageSignal::Logs, sender, copies, choose),
-            FrameKind::OtlpTraces => return self.walk_otlp(StageSignal::Traces, sender, copies, choose),
-            FrameKind::OtlpMetrics => return self.walk_otlp(StageSignal::Metrics, sender, copies, choose),
-            FrameKind::LogRecords => {
-                let sender = hash_parts(
-                    sender,
-                    self.labels.iter().flat_map(|(name, value)| [name, value]).map(String::as_bytes),
-                );
-                for mut line in stored::records(self.raw) {
-                    match choose(&Stored { form: Form::Line(LineRecord::of(frame, self.labels, &line), &line), sender })
-                    {
-                        Choice::Drop => continue,
-                        Choice::Keep => {}
-                        Choice::Add(name, value) => line.metadata.set(name.as_bytes(), value.as_bytes()),
-                    }
-                    part.items += 1;
-                    if copies {
-                        stored::write(&mut part.body, &line);
-                    }
-                }
-            }
-            FrameKind::Series => {
-                for encoded in all(self.raw, write_request::TIMESERIES) {
-                    let form = Form::Series(SeriesRecord { frame, encoded, labels: SeriesLabels::AsReceived });
-                    if !matches!(choose(&Stored { form, sender }), Choice::Drop) && copies {
-                        part.items += series::samples(encoded);
-                        put_bytes(&mut part.body, write_request::TIMESERIES, encoded);
-                    }
-                }
-            }
+            FrameKind::OtlpLogs => self.walk_otlp(StageSignal::Logs, sender, mode, choose),
+            FrameKind::OtlpTraces => self.walk_otlp(StageSignal::Traces, sender, mode, choose),
+            FrameKind::OtlpMetrics => self.walk_otlp(StageSignal::Metrics, sender, mode, choose),
+            FrameKind::LogRecords => Ok(self.walk_lines(frame, sender, mode, choose)),
+            FrameKind::Series => Ok(self.walk_series(frame, sender, mode, choose)),
             FrameKind::LogChunk
             | FrameKind::Pprof
             | FrameKind::PyroscopeIngest
             | FrameKind::Quarantined
-            | FrameKind::Derived => {}
+            | FrameKind::Derived => Ok(Part::default()),
         }
-        Ok(part)
+    }
+
+    fn walk_lines<'c>(
+        &self,
+        frame: FrameFields<'_>,
+        sender: u64,
+        mode: Mode,
+        choose: &mut dyn FnMut(&Stored<'_>) -> Choice<'c>,
+    ) -> Part {
+        let labels = self.labels.iter().flat_map(|(name, value)| [name, value]);
+        let sender = hash_parts(sender, labels.map(String::as_bytes));
+
+        let mut part = Part::default();
+        for mut line in stored::records(self.raw) {
+            let form = Form::Line(LineRecord::of(frame, self.labels, &line), &line);
+            let choice = choose(&Stored { form, sender });
+            match choice {
+                Choice::Drop => continue,
+                Choice::Keep => {}
+                Choice::Add(name, value) => line.metadata.set(name.as_bytes(), value.as_bytes()),
+            }
+
+            part.items += 1;
+            if mode == Mode::Select {
+                stored::write(&mut part.body, &line);
+            }
+        }
+        part
+    }
+
+    fn walk_series<'c>(
+        &self,
+        frame: FrameFields<'_>,
+        sender: u64,
+        mode: Mode,
+        choose: &mut dyn FnMut(&Stored<'_>) -> Choice<'c>,
+    ) -> Part {
+        let mut part = Part::default();
+        for encoded in all(self.raw, write_request::TIMESERIES) {
+            let form = Form::Series(SeriesRecord { frame, encoded, labels: SeriesLabels::AsReceived });
+            let choice = choose(&Stored { form, sender });
+            if mode == Mode::Select && !matches!(choice, Choice::Drop) {
+                part.items += series::samples(encoded);
+                put_bytes(&mut part.body, write_request::TIMESERIES, encoded);
+            }
+        }
+        part
     }
 
     fn walk_otlp<'c>(
         &self,
         signal: StageSignal,
         sender: u64,
-        copies: bool,
+        mode: Mode,
         choose: &mut dyn FnMut(&Stored<'_>) -> Choice<'c>,
     ) -> Result<Part, EditError> {
         let frame = FrameFields::of(self.source, self.intake_meta);
@@ -144,13 +171,13 @@ impl StoredFrame<'_> {
                 part.items += 1;
                 Ok(edit)
             })?;
-            if copies && part.items > items_before {
+            if mode == Mode::Select && part.items > items_before {
                 let content = if let EditResult::New(new) = &edited { new } else { content };
                 put_bytes(&mut part.body, request::RESOURCE_GROUPS, content);
                 enrichments.push(shared.enrichment.into());
             }
         }
-        if copies && !self.intake_meta.resources.is_empty() {
+        if mode == Mode::Select && !self.intake_meta.resources.is_empty() {
             part.resources = otlp::enrichment_table(&enrichments);
         }
         Ok(part)
@@ -160,6 +187,15 @@ impl StoredFrame<'_> {
 /// Hashes the parts in order, each with the previous hash as its seed.
 fn hash_parts<'a>(seed: u64, parts: impl IntoIterator<Item = &'a [u8]>) -> u64 {
     parts.into_iter().fold(seed, |hash, part| xxh3_64_with_seed(part, hash))
+}
+
+/// With `ignores_digits`, `took 5 ms` and `took 120 ms` have the same hash.
+fn hash_text(seed: u64, text: &[u8], ignores_digits: bool) -> u64 {
+    if ignores_digits {
+        hash_parts(seed, text.split(u8::is_ascii_digit).filter(|part| !part.is_empty()))
+    } else {
+        hash_parts(seed, [text])
+    }
 }
 
 /// The encoded parts of a record, for the readers that measure it.
@@ -238,44 +274,42 @@ impl Stored<'_> {
     /// Returns a hash that equal log records share whatever their times, trace IDs and flags are, and so do the samples
     /// of one series. `ignores_digits` applies to the text and the attributes of the record itself.
     pub fn identity(&self, ignores_digits: bool) -> u64 {
-        let of_text = |text: &[u8], seed: u64| {
-            if ignores_digits {
-                hash_parts(seed, text.split(u8::is_ascii_digit).filter(|it| !it.is_empty()))
-            } else {
-                hash_parts(seed, [text])
-            }
-        };
         match &self.form {
-            Form::Line(_, line) => {
-                let stream = line.stream.map_or("", |stream| stream.name());
-                let own = [stream, line.parsed_level.unwrap_or_default()].map(str::as_bytes);
-                let mut seed = hash_parts(self.sender, own.into_iter().chain([line.labels.as_bytes()]));
-                for (name, value) in line.metadata.pairs() {
-                    seed = of_text(value, hash_parts(seed, [name]));
-                }
-                of_text(&line.text, seed)
-            }
-            Form::Otlp(record) => {
-                let mut seed = self.sender;
-                if ignores_digits {
-                    self.attributes(&mut |name, value| seed = of_text(value, hash_parts(seed, [name])));
-                } else {
-                    seed = hash_parts(seed, all(record.content, record.attributes()));
-                }
-
-                match record.shared.signal {
-                    StageSignal::Logs => {
-                        let arena = Arena::default();
-                        let text = |field| record.field(field, &arena).and_then(|it| it.to_text(&arena));
-                        let [level, body] = [Field::LogLevel, Field::Body].map(|it| text(it).unwrap_or(record.content));
-                        of_text(body, hash_parts(seed, [level, last(record.content, log_record::EVENT_NAME)]))
-                    }
-                    StageSignal::Traces => hash_parts(seed, [record.content]),
-                    StageSignal::Metrics => hash_parts(seed, [last(record.metric, metric::NAME)]),
-                }
-            }
+            Form::Line(_, line) => self.line_identity(line, ignores_digits),
+            Form::Otlp(record) => self.otlp_identity(record, ignores_digits),
             // Adding the hashes makes the order of the labels irrelevant.
             Form::Series(record) => all(record.encoded, time_series::LABELS).map(xxh3_64).fold(0, u64::wrapping_add),
+        }
+    }
+
+    fn line_identity(&self, line: &record::Record<'_>, ignores_digits: bool) -> u64 {
+        let stream = line.stream.map_or("", |stream| stream.name());
+        let own = [stream, line.parsed_level.unwrap_or_default()].map(str::as_bytes);
+        let mut seed = hash_parts(self.sender, own.into_iter().chain([line.labels.as_bytes()]));
+        for (name, value) in line.metadata.pairs() {
+            seed = hash_text(hash_parts(seed, [name]), value, ignores_digits);
+        }
+        hash_text(seed, &line.text, ignores_digits)
+    }
+
+    fn otlp_identity(&self, record: &RecordView<'_>, ignores_digits: bool) -> u64 {
+        let mut seed = self.sender;
+        if ignores_digits {
+            self.attributes(&mut |name, value| seed = hash_text(hash_parts(seed, [name]), value, ignores_digits));
+        } else {
+            seed = hash_parts(seed, all(record.content, record.attributes()));
+        }
+
+        match record.shared.signal {
+            StageSignal::Logs => {
+                let arena = Arena::default();
+                let text = |field| record.field(field, &arena).and_then(|it| it.to_text(&arena));
+                let [level, body] = [Field::LogLevel, Field::Body].map(|it| text(it).unwrap_or(record.content));
+                let event_name = last(record.content, log_record::EVENT_NAME);
+                hash_text(hash_parts(seed, [level, event_name]), body, ignores_digits)
+            }
+            StageSignal::Traces => hash_parts(seed, [record.content]),
+            StageSignal::Metrics => hash_parts(seed, [last(record.metric, metric::NAME)]),
         }
     }
 

@@ -6,6 +6,9 @@
 //! A name also matches in another case or spelling, unless an earlier stage has written the key under that name.
 //! Another spelling has a different sign in place of `_`, so `db_password` also deletes `db.password`.
 //!
+//! A copy is a field that a parser has stored under another name: if the label `user` is read from the field `email`,
+//! deleting `email` also deletes `user`.
+//!
 //! A [`Place`] is where a field is written within a text. Its member is the key together with the value.
 
 use super::{Effect, StageKind};
@@ -32,19 +35,29 @@ use std::ops::Range;
 
 #[derive(Debug)]
 pub(super) struct Delete {
-    /// Each name in two forms: one to compare with keys, and one to search for within texts.
-    names: Vec<(WrittenName, FieldName)>,
+    names: Vec<DeletedName>,
     /// The keys that are deleted only by their exact name or by a wildcard.
     spared: Vec<String>,
     /// The parsers of the earlier stages.
     parsers: Vec<Parser>,
 }
 
+/// One configured name.
+#[derive(Debug)]
+struct DeletedName {
+    /// Its exact forms: `attribute` is the name as configured, `label` is that made valid for Prometheus, and `name`
+    /// also knows its alias, such as `k8s.namespace.name` for `namespace`.
+    exact: WrittenName,
+    /// Its `pattern` accepts other cases, other spellings and wildcards. It also finds the name within texts.
+    loose: FieldName,
+}
+
 /// Removes the named fields from one record.
 struct Removal<'r> {
     delete: &'r Delete,
     parsers: Parsers<'r>,
-    /// Whether a name is that of a label which says where the record comes from.
+    /// Whether a name is that of a label which says where the record comes from. Such a name stays within texts:
+    /// deleting a file's label `pod` leaves `pod=db-0` in its lines.
     is_origin_label: &'r dyn Fn(&WrittenName) -> bool,
 }
 
@@ -56,31 +69,42 @@ enum FieldUse {
     ForStages,
 }
 
+enum FieldChange {
+    Remove,
+    Replace(Vec<u8>),
+}
+
 impl Delete {
     pub(super) fn new(names: &[String], check: &mut StageValidator<'_>) -> Delete {
         let written = check.written_names(&names.iter().map(|name| (name.clone(), String::new())).collect());
         let parsers = if check.signal() == StageSignal::Logs { check.parsers.to_vec() } else { Vec::new() };
-        Delete {
-            names: written.into_iter().zip(names.iter().map(|name| FieldName::new(name))).collect(),
-            spared: spared_keys(check),
-            parsers,
-        }
+        let names =
+            written.into_iter().zip(names).map(|(exact, name)| DeletedName { exact, loose: FieldName::new(name) });
+        Delete { names: names.collect(), spared: spared_keys(check), parsers }
     }
 
     /// The name of a metric is deleted only by its exact spelling.
     fn deletes_series_label(&self, key: &[u8]) -> bool {
-        let is_named = self.names.iter().any(|(name, _)| name.label.as_bytes() == key || name.name.has_key(key));
+        let is_named =
+            self.names.iter().any(|DeletedName { exact, .. }| exact.label.as_bytes() == key || exact.name.has_key(key));
         is_named || (key != NAME.as_bytes() && self.deletes_key(key))
     }
 
     fn deletes_key(&self, key: &[u8]) -> bool {
-        let is_spared = || self.spared.iter().any(|spared| spared.as_bytes() == key);
+        for DeletedName { exact, loose } in &self.names {
+            // A parameter of syslog's structured data is stored as `sd_ID_NAME`.
+            if exact.name.has_key(key) || is_of_structured_data(key, &exact.attribute) {
+                return true;
+            }
+            if loose.pattern.matches(key) && (loose.pattern.has_wildcard() || !self.is_spared(key)) {
+                return true;
+            }
+        }
+        false
+    }
 
-        self.names.iter().any(|(name, FieldName { pattern, .. })| {
-            name.name.has_key(key)
-                || is_of_structured_data(key, &name.attribute)
-                || pattern.matches(key) && (pattern.has_wildcard() || !is_spared())
-        })
+    fn is_spared(&self, key: &[u8]) -> bool {
+        self.spared.iter().any(|spared| spared.as_bytes() == key)
     }
 }
 
@@ -107,39 +131,68 @@ fn spared_keys(check: &StageValidator<'_>) -> Vec<String> {
 impl Removal<'_> {
     /// Whether a path such as `user.password` leads to one of the fields, or into it.
     fn is_nested(&self, path: &[u8]) -> bool {
-        let is_within = |name: &[u8]| path.strip_prefix(name).is_some_and(|rest| rest.starts_with(b"."));
-        let is_last = |name: &[u8]| path.strip_suffix(name).is_some_and(|parent| parent.ends_with(b"."));
-        let mut names = self.delete.names.iter().map(|(name, _)| name.attribute.as_bytes());
-        names.any(|name| is_within(name) || is_last(name))
+        self.delete.names.iter().any(|deleted| {
+            let name = deleted.exact.attribute.as_bytes();
+            let leads_into_field = path.strip_prefix(name).is_some_and(|rest| rest.starts_with(b"."));
+            leads_into_field || path.strip_suffix(name).is_some_and(|parent| parent.ends_with(b"."))
+        })
     }
 
     /// Whether a parser stores one of the fields under this other name.
     fn is_copy(&self, key: &[u8]) -> bool {
-        self.parsers.of_source.into_iter().chain(self.parsers.of_stages).map(Parser::settings).any(|settings| {
-            let mut kept = settings.labels.iter().chain(&settings.metadata).filter(|(name, _)| name.as_bytes() == key);
-            let is_deleted =
-                |field: &String| self.delete.deletes_key(field.as_bytes()) || self.is_nested(field.as_bytes());
-            kept.any(|(_, field)| is_deleted(field)) || settings.keeps_all && self.is_nested(key)
-        })
-    }
+        for parser in self.parsers.of_source.into_iter().chain(self.parsers.of_stages) {
+            let settings = parser.settings();
+            for (stored_as, read_from) in settings.labels.iter().chain(&settings.metadata) {
+                if stored_as.as_bytes() == key && self.deletes_path(read_from.as_bytes()) {
+                    return true;
+                }
+            }
 
-    /// Removes the copies that a parser has made, and returns whether there were any.
-    fn edit_fields(&mut self, fields: &mut Fields<'_>, field_use: FieldUse) -> bool {
-        let mut changed = Vec::new();
-        for (name, value) in fields.pairs() {
-            let role = if name.starts_with(ORIGINAL_LINE.as_bytes()) { Role::Line } else { Role::Copy(name) };
-            // A stored field with the name itself is left to `StageKind::labels`, since the file may have it too.
-            let is_removed =
-                if self.delete.deletes_key(name) { field_use == FieldUse::ForStages } else { self.is_copy(name) };
-            let new = if is_removed { Some(Vec::new()) } else { self.text(role, value) };
-            if let Some(new) = new {
-                changed.push((name.to_vec(), new));
+            // Such a parser stores every field under its path.
+            if settings.keeps_all && self.is_nested(key) {
+                return true;
             }
         }
-        for (name, value) in &changed {
-            if value.is_empty() { fields.remove(name) } else { fields.set(name, value) }
+        false
+    }
+
+    fn deletes_path(&self, path: &[u8]) -> bool {
+        self.delete.deletes_key(path) || self.is_nested(path)
+    }
+
+    /// Applies [`Removal::change_for`] to each field, and returns whether any has changed.
+    fn edit_fields(&mut self, fields: &mut Fields<'_>, field_use: FieldUse) -> bool {
+        let mut changes = Vec::new();
+        for (key, value) in fields.pairs() {
+            if let Some(change) = self.change_for(key, value, field_use) {
+                changes.push((key.to_vec(), change));
+            }
         }
-        !changed.is_empty()
+
+        for (key, change) in &changes {
+            match change {
+                FieldChange::Remove => fields.remove(key),
+                FieldChange::Replace(value) => fields.set(key, value),
+            }
+        }
+        !changes.is_empty()
+    }
+
+    /// Decides about one label, pair of metadata or parsed field of a line. Returns `None` if it stays as it is.
+    fn change_for(&mut self, key: &[u8], value: &[u8], field_use: FieldUse) -> Option<FieldChange> {
+        if self.delete.deletes_key(key) {
+            // A stored field is removed afterwards by `StageKind::labels`, because the file may have that label too.
+            if field_use == FieldUse::ForStages {
+                return Some(FieldChange::Remove);
+            }
+        } else if self.is_copy(key) {
+            return Some(FieldChange::Remove);
+        }
+
+        // The value may be JSON or the original line, and contain some of the deleted fields.
+        let role = if key.starts_with(ORIGINAL_LINE.as_bytes()) { Role::Line } else { Role::Copy(key) };
+        let remainder = self.text(role, value)?;
+        Some(if remainder.is_empty() { FieldChange::Remove } else { FieldChange::Replace(remainder) })
     }
 
     /// Returns a text without the fields, if it has any.
@@ -164,10 +217,10 @@ impl Removal<'_> {
 
     fn places_to_remove(&self, text: &[u8], is_json: bool, parsers: Parsers<'_>) -> Vec<Place> {
         let mut places: Vec<Place> = Vec::new();
-        for (name, in_texts) in &self.delete.names {
-            let found = in_texts.places(text, parsers).into_iter().filter(|place| !is_in_message(place, is_json));
+        for DeletedName { exact, loose } in &self.delete.names {
+            let found = loose.places(text, parsers).into_iter().filter(|place| !is_in_message(place, is_json));
             let mut found = found.peekable();
-            if found.peek().is_some() && !(self.is_origin_label)(name) {
+            if found.peek().is_some() && !(self.is_origin_label)(exact) {
                 places.extend(found);
             }
         }
@@ -286,6 +339,7 @@ impl StageKind for Delete {
         for fields in [&mut draft.record.labels, &mut draft.record.metadata] {
             has_changed |= removal.edit_fields(fields, FieldUse::Stored);
         }
+        // These fields are not stored, so they do not count as a change.
         removal.edit_fields(&mut draft.matched, FieldUse::ForStages);
         if has_changed { Effect::Changed } else { Effect::Unmatched }
     }

@@ -16,7 +16,7 @@ use model::proto::otlp::span;
 pub(super) struct DropMatching {
     records: Condition,
     /// Whether that condition has one result for all points of a metric, or for all records of a scope.
-    is_shared: bool,
+    is_same_for_siblings: bool,
     events: Option<Condition>,
 }
 
@@ -35,9 +35,10 @@ impl DropMatching {
         let (events, records): (Vec<_>, Vec<_>) = alternatives.into_iter().partition(is_of_events);
         let records = Condition::any(records);
         let reads = records.reads();
-        let is_shared = reads.names.is_empty() && reads.level <= Level::Metric;
+        // A plain name may find an attribute of the record. The levels up to `Metric` are those that enclose records.
+        let is_same_for_siblings = reads.names.is_empty() && reads.level <= Level::Metric;
         let events = if events.is_empty() { None } else { Some(Condition::any(events)) };
-        DropMatching { records, is_shared, events }
+        DropMatching { records, is_same_for_siblings, events }
     }
 
     fn effect(&self, record: &dyn Record, tally: &mut RuleTally<'_>) -> Effect {
@@ -46,10 +47,11 @@ impl DropMatching {
 
     fn without_events(&self, record: &RecordView<'_>, tally: &mut RuleTally<'_>) -> Result<FieldEdit, EditError> {
         let Some(condition) = &self.events else { return Ok(FieldEdit::Keep) };
-        let mut indices = 0..;
+        let mut index = 0;
         let edited = edit_each(record.content, span::EVENTS, |event| {
-            let event = RecordView { event: (indices.next().unwrap_or_default(), event), ..*record };
-            Ok(if tally.holds("drop", condition, &event) { FieldEdit::Drop } else { FieldEdit::Keep })
+            let view = RecordView { event: (index, event), ..*record };
+            index += 1;
+            Ok(if tally.holds("drop", condition, &view) { FieldEdit::Drop } else { FieldEdit::Keep })
         })?;
         Ok(edited.into())
     }
@@ -72,12 +74,12 @@ impl StageKind for DropMatching {
         let mut last = None;
         pass.records(&mut |record, tally| {
             // The addresses identify the scope and the metric, whose records may reuse the previous result.
-            let shared = (record.shared.scope_group.as_ptr(), record.metric.as_ptr());
+            let parents = (record.shared.scope_group.as_ptr(), record.metric.as_ptr());
             let effect = match last {
-                Some((previous, effect)) if self.is_shared && previous == shared => effect,
+                Some((previous, effect)) if self.is_same_for_siblings && previous == parents => effect,
                 _ => self.effect(record, tally),
             };
-            last = Some((shared, effect));
+            last = Some((parents, effect));
             if effect == Effect::Dropped { Ok(FieldEdit::Drop) } else { self.without_events(record, tally) }
         })
     }

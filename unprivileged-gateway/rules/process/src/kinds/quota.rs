@@ -106,17 +106,20 @@ impl Quota {
         }
 
         let name = &tally.rule.name;
-        let wait = self.charge(xxh3_64(value), amount.bytes, hash, tally.all.now).err();
-        match wait {
-            Some(wait) => {
-                let shown = self.redacted(value, tally.rule);
-                tally.all.count_exceeded(name, shown.as_bytes(), amount.records, self.settings.refuses.then_some(wait));
+        let charged = self.charge(xxh3_64(value), amount.bytes, hash, tally.all.now);
+        let Err(wait) = charged else {
+            if self.settings.refuses {
+                tally.all.note_within_quota(name);
             }
-            None if self.settings.refuses => tally.all.note_within_quota(name),
-            None => {}
-        }
+            return true;
+        };
+
+        let shown = self.redacted(value, tally.rule);
+        let retry_after = if self.settings.refuses { Some(wait) } else { None };
+        tally.all.count_exceeded(name, shown.as_bytes(), amount.records, retry_after);
+
         // A quota that refuses keeps every record. `Tally::refusing` later decides about the whole request.
-        wait.is_none() || self.settings.refuses
+        self.settings.refuses
     }
 
     /// Returns a value as the later `redact` stages would leave it, because the status and the metrics show it.
@@ -138,11 +141,10 @@ impl Quota {
         let Values { by_hash, swept_at } = &mut *self.values.lock();
         if by_hash.len() >= VALUES_MAX && !by_hash.contains_key(&value) {
             // The table is full, so this value has no quota. Make room for later ones, at most once per second.
-            if now.abs_diff(*swept_at) < SECOND_NS {
-                return Ok(());
+            if now.abs_diff(*swept_at) >= SECOND_NS {
+                *swept_at = now;
+                by_hash.retain(|_, excess| excess.bytes_at(now, rate) > 0.0);
             }
-            *swept_at = now;
-            by_hash.retain(|_, excess| excess.bytes_at(now, rate) > 0.0);
             return Ok(());
         }
 
@@ -158,6 +160,7 @@ impl Quota {
             // The records of a request share their receive time, so the rest of an admitted request passes.
             excess.admitted_at == now
         } else {
+            // With a burst of 4 MiB, an excess of 5 MiB keeps 75 % of the records, and one of 8 MiB keeps none.
             let kept_share = 2.0 - excess.bytes / burst;
             (hash() as f64 / u64::MAX as f64) < kept_share
         };

@@ -125,6 +125,19 @@ impl Key<'_> {
             return Some(form_part(text, after));
         }
 
+        self.value_without_sign(before, after, is_flag, quote_len > 0)
+    }
+
+    /// Reads the forms in which only a comma or white space follows the key. `before` is the text before the key and
+    /// its quotes, and `after` is the position behind them.
+    fn value_without_sign(
+        &self,
+        before: &[u8],
+        after: usize,
+        is_flag: bool,
+        is_key_quoted: bool,
+    ) -> Option<Range<usize>> {
+        let text = self.text;
         let next = skip_separator(text, after);
         if next == after {
             return None;
@@ -134,11 +147,13 @@ impl Key<'_> {
             return self.value_after(sign, at, quote_at(&text[next..]).is_some());
         }
         // `--key a`, or `{KEY a}`
-        if is_flag && !text[next..].starts_with(b"--") || before.ends_with(b"{") && text[after] == b' ' {
-            return self.value_after(Sign::Space, next, quote_len > 0);
+        let is_flag_with_value = is_flag && !text[next..].starts_with(b"--");
+        let is_go_struct = before.ends_with(b"{") && text[after] == b' ';
+        if is_flag_with_value || is_go_struct {
+            return self.value_after(Sign::Space, next, is_key_quoted);
         }
         // `('key', 'a')`, or `(b'key', b'a')`
-        let is_pair = quote_len > 0 && (before.ends_with(b"(") || before.ends_with(b"(b"));
+        let is_pair = is_key_quoted && (before.ends_with(b"(") || before.ends_with(b"(b"));
         if is_pair { of_literal(text, next) } else { None }
     }
 
@@ -167,6 +182,12 @@ impl Key<'_> {
             return Some(if goes_on { value.start..self.bare_end(sign, value.end) } else { value });
         }
 
+        Some(self.plain_words(sign, at, is_key_quoted))
+    }
+
+    /// Returns the range of a value without quotes or brackets. The syntax around the key says where it ends.
+    fn plain_words(&self, sign: Sign, at: usize, is_key_quoted: bool) -> Range<usize> {
+        let text = self.text;
         // `start` mistakes the `u0026` of an escaped `&` for a part of the key, so the start of the name is tried too.
         let is_parameter = is_in_url(&text[..self.start()]) || is_in_url(&text[..self.place.start]);
         let has_index = || self.end() > self.place.end;
@@ -177,7 +198,7 @@ impl Key<'_> {
         } else {
             connection_value_end(text, self.place.start, at).unwrap_or_else(|| self.bare_end(sign, at))
         };
-        Some(at..at + text[at..end].trim_ascii_end().len())
+        at..at + text[at..end].trim_ascii_end().len()
     }
 
     /// Returns the end of a value without quotes.

@@ -76,6 +76,12 @@ impl FieldName {
             places.extend(self.hidden_places(text, &places));
         }
 
+        self.add_parsed_places(text, has_key, parsers, &mut places);
+        places
+    }
+
+    /// Adds the places that only a parser finds. `has_key` says that the last part of the name occurs in the text.
+    fn add_parsed_places(&self, text: &[u8], has_key: bool, parsers: Parsers<'_>, places: &mut Vec<Place>) {
         let mut add = |path: &[u8], value: json::Value<'_>| {
             if self.is_end_of_path(path) {
                 places.push(place_of_parsed(text, value));
@@ -86,10 +92,9 @@ impl FieldName {
         if has_key && is_dotted || memchr::memmem::find(text, b"\\u00").is_some() {
             logs::parse::visit_json(&text[memchr::memchr(b'{', text).unwrap_or(0)..], &mut add);
         }
-        // Keys of JSON and logfmt were found above, so this asks for the formats without keys.
+        // Keys of JSON and logfmt have already been found, so this asks for the formats without keys.
         let only_bare = true;
         parsers.visit(text, only_bare, &mut add);
-        places
     }
 
     /// Whether a dotted path ends with this name, with or without the indexes of its arrays.
@@ -263,19 +268,30 @@ impl Parsers<'_> {
     /// Visits the fields that they read, as parts of `text`. With `only_bare`, JSON and logfmt are skipped.
     pub(crate) fn visit<'t>(self, text: &'t [u8], only_bare: bool, visit: &mut dyn FnMut(&[u8], json::Value<'t>)) {
         // A parser with a `source` reads a field that another parser has found, instead of the line.
-        let of_fields = || self.of_stages.iter().filter(|parser| parser.settings().source.is_some());
-        let only_bare = only_bare && of_fields().next().is_none();
-        for parser in
-            self.of_source.into_iter().chain(self.of_stages).filter(|parser| parser.settings().source.is_none())
-        {
+        let reads_within_fields = self.of_stages.iter().any(|parser| parser.settings().source.is_some());
+        let only_bare = only_bare && !reads_within_fields;
+
+        let all = self.of_source.into_iter().chain(self.of_stages);
+        for parser in all.filter(|parser| parser.settings().source.is_none()) {
             parser.visit(text, only_bare, &mut |path, value| {
                 visit(path, value);
-                for inner in
-                    of_fields().filter(|inner| inner.settings().source.as_deref().map(str::as_bytes) == Some(path))
-                {
-                    inner.visit(value.raw(), false, visit);
-                }
+                self.visit_within_field(path, value, visit);
             });
+        }
+    }
+
+    /// Visits what the parsers whose `source` is this path read out of its value.
+    fn visit_within_field<'t>(
+        self,
+        path: &[u8],
+        value: json::Value<'t>,
+        visit: &mut dyn FnMut(&[u8], json::Value<'t>),
+    ) {
+        let only_bare = false;
+        for parser in self.of_stages {
+            if parser.settings().source.as_deref().map(str::as_bytes) == Some(path) {
+                parser.visit(value.raw(), only_bare, visit);
+            }
         }
     }
 }
