@@ -9,7 +9,8 @@
 //!
 //! A message goes from `inbox` through `unpacker` to `pending`, and then waits in `appended` for its sync. A *pack* or
 //! a *bundle* is several messages that are compressed together. A *gap* is a range of sequence numbers that the sender
-//! will not send.
+//! will not send. A frame stays pending while the WAL reports a slow disk. It is retried after each commit, for at most
+//! [`DISK_TIMEOUT`], and nothing is read meanwhile.
 
 use super::super::message_reader::{MessageReader, ReadFailure, ReceivedMessage};
 use super::super::{frame_work, hop_limit_message};
@@ -261,7 +262,7 @@ impl SignalReceiver {
     fn register_backlog(&self) -> Result<(), End> {
         let Begin { epoch, first, next, .. } = self.begin;
         let begun = self.context.intake.store().begin_relay(self.signal, self.node, epoch, first, next);
-        begun.map_err(|refusal| self.refusal_without_frame(&refusal))?;
+        begun.map_err(|refusal| self.end_for_store_refusal_without_frame(&refusal))?;
         Ok(())
     }
 
@@ -278,9 +279,11 @@ impl SignalReceiver {
         }
 
         let file = edges.shared.partial_frames.of(self.node, self.signal, self.is_ahead);
+        // A pack may refer to this many bytes of the earlier packs. That is unrelated to a member's history.
         let (pack_history_bytes, partial) =
             self.unpacker.accept_packs(self.signal, &edges.shared.histories, budget, file).await;
-        // The first range may have gaps for records that the edge has dropped, which it must not count as sent.
+        // The edge counts the `held` frames as sent. So only the ranges that begin after this stream's start are
+        // reported: the first range may also cover gaps, for records that the edge has dropped.
         let held = ranges.into_iter().filter(|(from, _)| *from > self.begin.next).map(|(from, to)| from..to).collect();
         self.write(Message::Ready(Ready { history: pack_history_bytes, partial, held })).await
     }
@@ -411,7 +414,7 @@ impl SignalReceiver {
                 self.appended.push_back(UnsyncedFrames { end: self.next, items, bytes });
             }
             Err(refusal) if refusal.reason == RefusalReason::DiskSlow => self.pending = Some(pending),
-            Err(refusal) => return Err(self.refusal(&refusal, frame.seq, frame.items.into())),
+            Err(refusal) => return Err(self.end_for_store_refusal(&refusal, frame.seq, frame.items.into())),
         }
         Ok(())
     }
@@ -427,7 +430,8 @@ impl SignalReceiver {
 
     fn check_space_for_history(&self, frame: &Frame, bytes: u64) -> Result<(), End> {
         let before = self.history_bytes;
-        let is_due = before == 0 || before / HISTORY_CHECK_BYTES < (before + bytes) / HISTORY_CHECK_BYTES;
+        let next_check = (before + 1).next_multiple_of(HISTORY_CHECK_BYTES);
+        let is_due = before == 0 || before + bytes >= next_check;
         if !self.destinations.is_history() || !is_due {
             return Ok(());
         }
@@ -458,7 +462,7 @@ impl SignalReceiver {
         self.check_order(gap.from, gap.to)?;
         let declared =
             self.context.intake.store().declare_gap(self.signal, &self.stream, gap.from, gap.to, gap.cause.name());
-        declared.map_err(|refusal| self.refusal_without_frame(&refusal))?;
+        declared.map_err(|refusal| self.end_for_store_refusal_without_frame(&refusal))?;
         if gap.records > 0 {
             let node = self.node;
             let signal = self.signal;
@@ -481,12 +485,12 @@ impl SignalReceiver {
         Err(End::Refused(refused(Reason::Order, RETRY_AFTER, why)))
     }
 
-    fn refusal_without_frame(&self, refusal: &Refusal) -> End {
-        self.refusal(refusal, 0, 0)
+    fn end_for_store_refusal_without_frame(&self, refusal: &Refusal) -> End {
+        self.end_for_store_refusal(refusal, 0, 0)
     }
 
     /// Counts the `items` records of the frame with the sequence number `at` as refused, and returns the response.
-    fn refusal(&self, refusal: &Refusal, at: u64, items: u64) -> End {
+    fn end_for_store_refusal(&self, refusal: &Refusal, at: u64, items: u64) -> End {
         self.context.telemetry.refused(self.source, self.signal, refusal.reason.name(), items);
         let reason = match refusal.class {
             RefusalClass::Invalid => Reason::UnacceptableFrame,

@@ -125,6 +125,7 @@ impl EdgeSettings {
 
             let open = |(signal, settings)| SignalSender::new(&store.shards(signal)[shard], &store, settings, &stop);
             let senders: Option<Vec<SignalSender>> = signals.into_iter().map(open).collect();
+            // There is no sender for a WAL in which the destination is not registered.
             let Some(senders) = senders else { return };
             let sender = EdgeSender { id, senders, telemetry, is_metered, core: None };
             sender.run(connector, longest_pause, &stop).await;
@@ -187,7 +188,8 @@ impl EdgeSender {
     async fn run(mut self, mut connector: Box<dyn Connector>, longest_pause: Duration, stop: &CancellationToken) {
         let mut backoff = Backoff::new(Duration::from_secs(1), longest_pause);
         loop {
-            let pause = match stop.run_until_cancelled(self.while_dropping(connector.connect())).await {
+            let connecting = self.while_dropping(connector.connect());
+            let pause = match stop.run_until_cancelled(connecting).await {
                 None => return,
                 Some(Ok(connected)) => {
                     backoff.reset();
@@ -236,6 +238,7 @@ impl EdgeSender {
                 self.telemetry.edges().distrusted(self.id.as_str());
             }
         };
+        // `control` does the connection's other work, such as reports and queries, until the link has closed.
         tokio::join!(sending, control);
     }
 
@@ -256,9 +259,9 @@ impl EdgeSender {
         let is_metered = self.is_metered || is_tunnel;
         let abilities = CoreAbilities { bundles: core.bundles as usize, takes_packs: core.revision > 0, is_metered };
         for sender in &mut self.senders {
-            let under_way = sender.welcomed(abilities);
+            let unacknowledged_records = sender.welcomed(abilities);
             if moved {
-                counters.repeated(self.id.as_str(), sender.signal(), under_way);
+                counters.repeated(self.id.as_str(), sender.signal(), unacknowledged_records);
             }
         }
     }

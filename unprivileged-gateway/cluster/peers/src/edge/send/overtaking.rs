@@ -3,6 +3,9 @@
 //! The core stores these frames under their own numbers, and reports them when a stream opens. The cursor stays with
 //! the backlog, which later passes them without sending them again. The edge saves their numbers only for `at_most`.
 //!
+//! For example, the cursor is at 100 and the WAL ends at 900. The backlog's stream sends from 100, and this one from
+//! 900. Once the core has acknowledged up to 950, the frames `900..950` are *held*, and the backlog skips them.
+//!
 //! Limitation: their records count as waiting until the cursor has passed them.
 
 use super::frame_source::FrameSource;
