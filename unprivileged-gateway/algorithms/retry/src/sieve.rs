@@ -1,8 +1,12 @@
-//! Keeps the series that a destination refuses apart from those that it accepts, at a bounded cost (ADR 47).
+//! Keeps the streams that a destination refuses apart from those that it accepts, at a bounded cost (ADR 47). A
+//! *stream* is a series, or the source of records that have none.
 //!
-//! It serves the responses that need no proof: the destination has stored the valid records of the request, or has
-//! refused samples for their time. After such a response, the sieve remembers the streams that are accepted. All
-//! others, which are the new ones and the refused ones, get a request of their own. Nothing here pauses or retries.
+//! The sieve becomes *active* when the destination stores only the valid records of a request, or refuses samples for
+//! their time. It then remembers the streams that are accepted. All others, which are the new ones and the refused
+//! ones, get a request of their own. Nothing here pauses or retries.
+//!
+//! If that request is refused too, it may be *halved*: split in two, to find its valid streams. Each split costs
+//! *tokens*, which pushed requests earn.
 //!
 //! Invariant: if the destination stores the valid records, the sieve adds at most one request for each pushed one, and
 //! [`TOKENS_MAX`] more. This file holds its state, and [`crate::sifting`] splits the requests.
@@ -15,7 +19,7 @@ use std::time::{Duration, Instant};
 const ACTIVE_FOR: Duration = Duration::from_secs(600);
 /// A pushed request earns one token, which pays for one more request.
 const TOKENS_MAX: i64 = 128;
-/// Halving a request costs more than its two requests unless they are accepted, so a search without results is slow.
+/// The cost of halving a request. Each accepted half earns a part back, so a search without results ends sooner.
 pub(crate) const HALVING_TOKENS: i64 = 8;
 
 #[derive(Debug)]
@@ -30,7 +34,8 @@ pub(crate) struct Sieve {
     /// The time of a recent record of an accepted stream.
     pub(crate) usual_time_s: Option<u64>,
     pub(crate) tokens: i64,
-    /// Halving begins again only with all tokens, because a few at a time would always give the same halves.
+    /// Whether halving has stopped for lack of tokens. It begins again only at [`TOKENS_MAX`], because a search with a
+    /// few tokens would always try the same halves and get no further.
     pub(crate) is_spent: bool,
 }
 
@@ -64,21 +69,26 @@ impl Sieve {
         self.earn(-tokens);
     }
 
-    /// Begins the next period if it is due. After a period without refusals, the sieve is empty and inactive.
-    pub(crate) fn is_active(&mut self, now: Instant) -> bool {
-        if self.period_ends.is_some_and(|end| now >= end) {
-            self.accepted_earlier = std::mem::take(&mut self.accepted);
-            if self.has_refusal_in_period {
-                self.period_ends = Some(now + ACTIVE_FOR);
-            } else {
-                self.accepted_earlier = HashSet::new();
-                self.period_ends = None;
-            }
-            self.has_refusal_in_period = false;
-        }
+    pub(crate) fn is_active(&self) -> bool {
         self.period_ends.is_some()
     }
 
+    /// Begins the next period if it is due. After a period without refusals, the sieve is empty and inactive.
+    pub(crate) fn advance_period(&mut self, now: Instant) {
+        if self.period_ends.is_none_or(|end| now < end) {
+            return;
+        }
+        self.accepted_earlier = std::mem::take(&mut self.accepted);
+        if self.has_refusal_in_period {
+            self.period_ends = Some(now + ACTIVE_FOR);
+        } else {
+            self.accepted_earlier = HashSet::new();
+            self.period_ends = None;
+        }
+        self.has_refusal_in_period = false;
+    }
+
+    /// Activates the sieve, and forgets that the streams of a refused request were accepted.
     pub(crate) fn refused(&mut self, records: &[Record], now: Instant) {
         self.period_ends.get_or_insert(now + ACTIVE_FOR);
         self.has_refusal_in_period = true;
@@ -88,8 +98,8 @@ impl Sieve {
         }
     }
 
-    /// Whether the record's stream is known to be accepted. If so, it is remembered for another period.
-    pub(crate) fn is_accepted(&mut self, record: &Record) -> bool {
+    /// Remembers the record's stream for another period if it is known to be accepted, and returns whether it is.
+    pub(crate) fn renew_if_accepted(&mut self, record: &Record) -> bool {
         let key = key_of(record);
         if self.accepted.contains(&key) {
             return true;

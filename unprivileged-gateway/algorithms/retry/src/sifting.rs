@@ -40,13 +40,20 @@ impl<R: Request> Engine<R> {
     /// Moves the streams that are not known to be accepted out of an entry. Returns whether it was split.
     pub(crate) fn sift(&mut self, key: BacklogKey, now: Instant) -> bool {
         let Some(entry) = self.backlog.entries.get_mut(&key) else { return false };
-        if entry.sifted != Sifted::No || !self.sieve.is_active(now) {
+        if entry.sifted != Sifted::No {
+            return false;
+        }
+        self.sieve.advance_period(now);
+        if !self.sieve.is_active() {
             return false;
         }
 
         let records = entry.request.records();
-        let part_of: Vec<usize> =
-            records.iter().map(|record| if self.sieve.is_accepted(record) { TRUSTED } else { DOUBTFUL }).collect();
+        let mut part_of = Vec::with_capacity(records.len());
+        for record in &records {
+            let is_accepted = self.sieve.renew_if_accepted(record);
+            part_of.push(if is_accepted { TRUSTED } else { DOUBTFUL });
+        }
         if let Some(accepted) = part_of.iter().position(|part| *part == TRUSTED) {
             self.sieve.usual_time_s = Some(records[accepted].time_s);
         }
@@ -67,7 +74,11 @@ impl<R: Request> Engine<R> {
 
     /// Remembers the streams of an accepted request, as far as there is room.
     pub(crate) fn sift_accepted(&mut self, entry: &Entry<R>, now: Instant) {
-        if entry.sifted == Sifted::Accepted || !self.sieve.is_active(now) {
+        if entry.sifted == Sifted::Accepted {
+            return;
+        }
+        self.sieve.advance_period(now);
+        if !self.sieve.is_active() {
             return;
         }
 
