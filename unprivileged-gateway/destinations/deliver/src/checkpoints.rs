@@ -4,6 +4,10 @@
 //! cursor enters the next segment, and at startup the records of the cursor's segment are translated again without
 //! being sent (ADR 16). Records that were handed over to another member leave no trace in the state.
 //!
+//! For example, segments begin at 100 and 200, and record 150 is the last of its segment to change the state.
+//! Checkpoint 151 is written when record 200 is read. A restart with the cursor at 230 restores that checkpoint, and
+//! translates records 200 to 229 again.
+//!
 //! Limitation: a checkpoint is written by the destination's own thread, which sends nothing meanwhile.
 
 use model::Malformed;
@@ -37,6 +41,35 @@ impl StatePlace {
     }
 }
 
+/// The checkpoint that was restored, with its position.
+enum Restored {
+    Newest(u64),
+    Older(u64),
+    Nothing,
+}
+
+/// `written` has the positions of the checkpoints in `directory`, in ascending order.
+fn restore_newest_readable(
+    disk: &dyn Disk,
+    directory: &str,
+    written: &[u64],
+    mut restore: impl FnMut(&[u8]) -> Result<(), Malformed>,
+) -> Restored {
+    for (failures, &seq) in written.iter().rev().enumerate() {
+        let bytes = disk.read_file(&seq.to_string()).map_err(|error| error.to_string());
+        let result = bytes.and_then(|bytes| restore(&bytes).map_err(|error| error.to_string()));
+        match result {
+            Ok(()) if failures == 0 => return Restored::Newest(seq),
+            Ok(()) => return Restored::Older(seq),
+            Err(error) => {
+                let path = format!("{directory}/{seq}");
+                tracing::error!(path, error, "failed to read a checkpoint; falling back to an older one");
+            }
+        }
+    }
+    Restored::Nothing
+}
+
 pub(crate) struct Checkpoints {
     place: StatePlace,
     /// The state has the changes of all records before this one.
@@ -54,7 +87,7 @@ pub(crate) struct Checkpoints {
 impl Checkpoints {
     /// Passes to `restore` the newest readable checkpoint that is not beyond the position. Later ones are deleted,
     /// because their records are translated again.
-    pub(crate) fn open(place: StatePlace, mut restore: impl FnMut(&[u8]) -> Result<(), Malformed>) -> Checkpoints {
+    pub(crate) fn open(place: StatePlace, restore: impl FnMut(&[u8]) -> Result<(), Malformed>) -> Checkpoints {
         let disk = place.disk();
         let mut written: Vec<u64> = disk.list().into_iter().flatten().filter_map(|name| name.parse().ok()).collect();
         written.sort_unstable();
@@ -62,21 +95,13 @@ impl Checkpoints {
             let _ = disk.remove(&invalid.to_string());
         }
 
-        let mut resumes_at = place.resume_at();
-        for (failures, seq) in written.iter().rev().enumerate() {
-            let bytes = disk.read_file(&seq.to_string()).map_err(|error| error.to_string());
-            match bytes.and_then(|bytes| restore(&bytes).map_err(|error| error.to_string())) {
-                Ok(()) => {
-                    // Only the newest checkpoint is known to have all changes before `resume_at`.
-                    resumes_at = if failures == 0 { resumes_at.max(*seq) } else { *seq };
-                    break;
-                }
-                Err(error) => {
-                    let path = format!("{}/{seq}", place.directory);
-                    tracing::error!(path, error, "failed to read a checkpoint; falling back to an older one");
-                }
-            }
-        }
+        let usual_start = place.resume_at();
+        let resumes_at = match restore_newest_readable(&*disk, &place.directory, &written, restore) {
+            // Only the newest checkpoint is known to have all changes before the usual start.
+            Restored::Newest(seq) => usual_start.max(seq),
+            Restored::Older(seq) => seq,
+            Restored::Nothing => usual_start,
+        };
         Checkpoints { place, resumes_at, record: 0, segment: 0, changed_upto: 0, is_saved: true, written }
     }
 

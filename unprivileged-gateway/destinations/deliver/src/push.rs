@@ -233,6 +233,33 @@ impl Push {
             ..Push::loki(push, is_late, self.seqs.clone())
         }
     }
+
+    fn partition_loki(&self, is_late: bool, part_of: &[usize], parts: usize) -> Option<Vec<Push>> {
+        let pushed = Pushed::read(&self.body)?;
+        let mut pushes = Vec::with_capacity(parts);
+        for index in 0..parts {
+            let entries = pushed.select(Change::default(), |entry| part_of.get(entry) == Some(&index))?;
+            pushes.push(self.with_entries(entries, is_late));
+        }
+        Some(pushes)
+    }
+
+    fn partition_otlp(&self, kind: RequestKind, part_of: &[usize]) -> Option<Vec<Push>> {
+        let parts = divide::partition(kind, &self.body, part_of)?.into_iter();
+        Some(parts.map(|part| Push::otlp(kind, part.body.into(), part.items.into(), self.seqs.clone())).collect())
+    }
+}
+
+fn partition_series(protocol: Protocol, targets: &[TargetPart], part_of: &[usize], parts: usize) -> Option<Vec<Push>> {
+    let mut targets_by_push = vec![Vec::new(); parts];
+    // Each target consumes the indices of its own records.
+    let mut push_indices = part_of.iter().copied();
+    for target in targets {
+        for (index, series) in target.part.partition(protocol, &mut push_indices) {
+            targets_by_push.get_mut(index)?.push(TargetPart { part: series, ..*target });
+        }
+    }
+    Some(targets_by_push.into_iter().map(|targets| Push::series(protocol, targets)).collect())
 }
 
 impl Request for Push {
@@ -281,33 +308,15 @@ impl Request for Push {
 
     /// Splits the push into `parts` pushes. `part_of` has the index of the new push for each record.
     fn partition(&self, part_of: &[usize], parts: usize) -> Option<Vec<Push>> {
-        let pushes: Vec<Push> = match &self.form {
-            Form::Whole => return None,
-            Form::Loki { is_late } => {
-                let push = Pushed::read(&self.body)?;
-                let select = |part| push.select(Change::default(), |entry| part_of.get(entry) == Some(&part));
-                (0..parts).map(|part| Some(self.with_entries(select(part)?, *is_late))).collect::<Option<_>>()?
-            }
-            Form::Otlp(kind) => {
-                let push =
-                    |part: divide::Part| Push::otlp(*kind, part.body.into(), part.items.into(), self.seqs.clone());
-                divide::partition(*kind, &self.body, part_of)?.into_iter().map(push).collect()
-            }
-            Form::Series(protocol, whole) => {
-                let mut split = vec![Vec::new(); parts];
-                let mut numbers = part_of.iter().copied();
-                for &TargetPart { queue, line, seq, received_at_ns, ref part } in whole.iter() {
-                    for (number, part) in part.partition(*protocol, &mut numbers) {
-                        let part = TargetPart { queue, line, seq, received_at_ns, part };
-                        split.get_mut(number)?.push(part);
-                    }
-                }
-                split.into_iter().map(|parts| Push::series(*protocol, parts)).collect()
-            }
+        let pushes = match &self.form {
+            Form::Whole => None,
+            Form::Loki { is_late } => self.partition_loki(*is_late, part_of, parts),
+            Form::Otlp(kind) => self.partition_otlp(*kind, part_of),
+            Form::Series(protocol, targets) => partition_series(*protocol, targets, part_of, parts),
         };
 
-        let part_of_this = |push: Push| Push { portion: self.portion, ..push.holding(self.content) };
-        let mut pushes: Vec<Push> = pushes.into_iter().map(part_of_this).collect();
+        let mut pushes: Vec<Push> =
+            pushes?.into_iter().map(|push| Push { portion: self.portion, ..push.holding(self.content) }).collect();
         // Only one part inherits this number, so that it is counted once.
         pushes.first_mut()?.omitted_exemplars = self.omitted_exemplars;
         if pushes.len() == parts { Some(pushes) } else { None }

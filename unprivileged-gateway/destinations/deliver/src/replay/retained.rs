@@ -74,26 +74,13 @@ pub async fn replay(
     range: TimeRange,
 ) -> Result<SignalReplay, ReplayError> {
     let mut to = ReplaySender::new(config, store, id, signal)?;
-    let mut readers = Vec::new();
-    // This becomes the time from which every shard still has all its records.
-    let mut held_since = 0;
-    for shard in store.shards(signal) {
-        let view = LogView::live(&shard.log).map_err(ReplayError::OpenWal)?;
-        let (first, since) = start_position(&view, range.from);
-        // A shard that was added later and has deleted nothing is complete.
-        let has_deleted_frames = view.segments().next().is_some_and(|oldest| oldest.first_seq > 1);
-        if shard.shard == 0 || has_deleted_frames {
-            held_since = held_since.max(since);
-        }
-        readers.push(shard.log.reader(first));
-    }
+    let (mut reader, held_since) = open_shards(store, signal, range.from)?;
 
     let mut row = SignalReplay {
         signal: signal.name().to_owned(),
         held_since_ms: held_since / 1_000_000,
         ..SignalReplay::default()
     };
-    let mut reader = readers.into_iter().collect::<MergedReader>();
     let recipient = Recipient::new(config, id);
     loop {
         let items = reader.read(BATCH_BYTES).map_err(ReplayError::ReadWal)?;
@@ -117,6 +104,24 @@ pub async fn replay(
             return Ok(row);
         }
     }
+}
+
+/// Returns a reader of all shards that begins with the segments of time `from`, and the time since which every shard
+/// still has all its records.
+fn open_shards(store: &Store, signal: Signal, from: u64) -> Result<(MergedReader, u64), ReplayError> {
+    let mut readers = Vec::new();
+    let mut held_since = 0;
+    for shard in store.shards(signal) {
+        let view = LogView::live(&shard.log).map_err(ReplayError::OpenWal)?;
+        let (first, since) = start_position(&view, from);
+        // A shard that was added later and has deleted nothing is complete.
+        let has_deleted_frames = view.segments().next().is_some_and(|oldest| oldest.first_seq > 1);
+        if shard.shard == 0 || has_deleted_frames {
+            held_since = held_since.max(since);
+        }
+        readers.push(shard.log.reader(first));
+    }
+    Ok((readers.into_iter().collect(), held_since))
 }
 
 /// Returns the first sequence number of the segment that contains time `at`, and the time of the oldest segment.

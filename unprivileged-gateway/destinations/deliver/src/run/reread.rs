@@ -67,6 +67,12 @@ impl Recipients for Sharing {
     }
 }
 
+/// The maximum size of a read, and the frame before which it must end (`u64::MAX` if there is none).
+struct ReadLimit {
+    bytes: usize,
+    before_seq: u64,
+}
+
 /// The result of reading frames again.
 struct Reread {
     parts: Parts,
@@ -110,21 +116,32 @@ impl DestinationLoop {
 
     /// Reads the backlog of `chosen`, and shares the read with the other tenants whose backlog begins within it.
     fn catch_up_tenants(&mut self, chosen: &TenantName, start: &Position) -> Option<()> {
+        let ReadLimit { bytes, before_seq } = self.plan_shared_read(chosen, start)?;
+        let (frames, end_seq) = self.read_frames(start.seq..before_seq, bytes)?;
+
+        let positions = self.tenants.begin_catch_up(&(start.seq..end_seq));
+        let reread = self.divide(chosen, positions, start, frames, end_seq);
+        self.hand_out_reread(reread)
+    }
+
+    /// Chooses how much of the backlog of `chosen` is read, and merges the batches that the read will cover.
+    fn plan_shared_read(&mut self, chosen: &TenantName, start: &Position) -> Option<ReadLimit> {
         let health = &self.tenants.get(chosen)?.health;
         // A failing tenant gets a small read, unless these records are given up and go straight to the quarantine.
         let is_retry = health.has_failed && start.seq >= health.given_up_to;
-        let bytes = if is_retry { SMALL_READ_BYTES } else { self.batch_size.to_read(None) };
-        let (bytes, limit) = self.limit_read(chosen, start, bytes)?;
-        // The read must stay within one batch, so the following batches are merged into it, up to `bytes`.
-        let (upto, batch_bytes) = self.tracker.extend(start.seq, bytes)?;
-        let upto = upto.min(limit);
+        let wanted_bytes = if is_retry { SMALL_READ_BYTES } else { self.batch_size.to_read(None) };
+        let limit = self.limit_read(chosen, start, wanted_bytes)?;
+
+        // The read must stay within one batch, so the following batches are merged into it, up to the limit.
+        let (batch_end, batch_bytes) = self.tracker.extend(start.seq, limit.bytes)?;
         // Frames that only restore the state of an encoder may precede the batch.
         let is_restoring = start.seq < self.tenants.get(chosen)?.restores_upto;
-        let bytes = if is_restoring { self.tenants.window_bytes() } else { bytes.min(batch_bytes) };
-        let (frames, end) = self.read_frames(start.seq..upto, bytes)?;
+        let bytes = if is_restoring { self.tenants.window_bytes() } else { limit.bytes.min(batch_bytes) };
+        Some(ReadLimit { bytes, before_seq: batch_end.min(limit.before_seq) })
+    }
 
-        let positions = self.tenants.begin_catch_up(&(start.seq..end));
-        let Reread { mut parts, positions, end } = self.divide(chosen, positions, start, frames, end);
+    /// Gives each tenant its part of a shared read. It stays behind unless the read has reached the main reader.
+    fn hand_out_reread(&mut self, Reread { mut parts, positions, end }: Reread) -> Option<()> {
         for (name, position) in positions {
             let mut frames = parts.remove(&Target::Tenant(name.to_string())).unwrap_or_default();
             frames.retain(|frame| frame.seq >= position);
@@ -136,23 +153,23 @@ impl DestinationLoop {
         Some(())
     }
 
-    /// Returns the maximum size of a tenant's next read, and the frame before which it must end (`u64::MAX` if none).
-    fn limit_read(&self, name: &TenantName, start: &Position, bytes: usize) -> Option<(usize, u64)> {
+    /// Limits a read of `bytes` to the tenant's memory, and to the pace of an overtaken backlog.
+    fn limit_read(&self, name: &TenantName, start: &Position, bytes: usize) -> Option<ReadLimit> {
         let bytes = bytes.min(self.tenants.window_bytes());
         let floor = self.setup.ledger.floor();
         Some(match &self.tenants.get(name)?.overtaking {
-            None => (bytes, u64::MAX),
+            None => ReadLimit { bytes, before_seq: u64::MAX },
             // A rule drops the frames below the floor, so they need not be read at the backend's pace.
-            Some(_) if start.seq < floor => (bytes, floor),
-            Some(overtaking) => (bytes.min(overtaking.read_bytes()), u64::MAX),
+            Some(_) if start.seq < floor => ReadLimit { bytes, before_seq: floor },
+            Some(overtaking) => ReadLimit { bytes: bytes.min(overtaking.read_bytes()), before_seq: u64::MAX },
         })
     }
 
     fn catch_up_gap(&mut self, name: &TenantName, start: Position) -> Option<()> {
         let gap_end = self.tenants.get(name)?.next_gap()?.end;
-        let (bytes, limit) = self.limit_read(name, &start, self.batch_size.to_read(None))?;
+        let ReadLimit { bytes, before_seq } = self.limit_read(name, &start, self.batch_size.to_read(None))?;
         let (upto, _) = self.tracker.extend(start.seq, bytes)?;
-        let (frames, end) = self.read_frames(start.seq..upto.min(limit).min(gap_end), bytes)?;
+        let (frames, end) = self.read_frames(start.seq..upto.min(before_seq).min(gap_end), bytes)?;
         let Reread { parts, end, .. } = self.divide_for_one(name, &start, frames, end);
 
         self.tenants.get_mut(name)?.overtaking.as_mut()?.shorten_gap(end.clone());

@@ -98,6 +98,27 @@ async fn await_ack(response: Timeout<BoxFuture<'static, Result<Bytes, ExchangeEr
     }
 }
 
+/// Gives this sampler's node the result of a message to a member. Only the first failure in a row is logged.
+fn report_to_node(
+    node: &mut Node,
+    member: &str,
+    result: &Result<Ack, ExchangeError>,
+    was_failing: bool,
+    cursors: &[u64],
+    now_ms: u64,
+) {
+    match result {
+        Ok(ack) => node.acknowledged(member, ack, cursors, now_ms),
+        Err(ExchangeError::NoSampler) => node.refused(member, now_ms),
+        Err(ExchangeError::Failed(why)) => {
+            if !was_failing {
+                tracing::info!(member, why, "tail sampling waits for a member");
+            }
+            node.failed(member);
+        }
+    }
+}
+
 impl Progress {
     /// Rewinds a member or a collector, because a member that has gone may not have sent it all its decisions.
     fn follow_new_view(&mut self, peer: &Peer, kept: &Kept, since_ms: u64, now_ms: u64) {
@@ -238,19 +259,11 @@ impl Feed {
         progress.is_in_flight = false;
         let has_all = result.is_ok() && reached == Some(kept.journal.end());
         progress.has_last = is_last && (has_all || matches!(result, Err(ExchangeError::NoSampler)));
-        let was_failing = std::mem::replace(&mut progress.has_failed, result.is_err());
+        let was_failing = progress.has_failed;
+        progress.has_failed = result.is_err();
 
         if let Peer::Member(name) = &peer {
-            match &result {
-                Ok(ack) => node.acknowledged(name, ack, cursors, now_ms),
-                Err(ExchangeError::NoSampler) => node.refused(name, now_ms),
-                Err(ExchangeError::Failed(why)) => {
-                    if !was_failing {
-                        tracing::info!(member = name, why, "tail sampling waits for a member");
-                    }
-                    node.failed(name);
-                }
-            }
+            report_to_node(node, name, &result, was_failing, cursors, now_ms);
         } else if matches!(result, Ok(Ack { has_followers: false, .. }) | Err(ExchangeError::NoSampler)) {
             // This collector or edge needs no decisions, so it is only asked now and then whether that has changed.
             let next_ms = now_ms + ROUNDS_OF_OTHERS * self.round_ms;
@@ -265,6 +278,7 @@ impl Feed {
         let is_new_incarnation = progress.incarnation != ack.incarnation;
         progress.incarnation = ack.incarnation;
         if is_new_incarnation && !is_last {
+            // The node is new or has restarted, so it may lack any of the recent decisions.
             progress.rewind(kept, now_ms.saturating_sub(self.late_ms));
             progress.next_ms = now_ms;
         } else if view == self.view || matches!(peer, Peer::Edge(_)) {

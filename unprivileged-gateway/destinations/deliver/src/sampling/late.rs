@@ -5,9 +5,12 @@
 //!
 //! A *stream* walks over one WAL, and *passes* a frame by copying the records of the traces that are kept by then. A
 //! *period* is a range of passed frames. A *release* sends records that were held back, also by copying them.
+//!
+//! A job first waits for the index, then copies from one batch of frames at a time, and ends when its copies are
+//! synced. No call waits: one that cannot continue yet copies nothing, and the sampler calls again.
 
 use super::kept::Kept;
-use super::stream::{StreamError, outcome};
+use super::stream::{ALWAYS_KEPT, StreamError, outcome};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use sampling::{TraceId, key};
@@ -15,7 +18,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use store::reader::BATCH_BYTES;
 use store::sampling::{Copier, FrameRole, Samplers};
-use wal::Outcome;
+use wal::{Frame, Outcome};
 
 /// The number of periods that are looked up in the index for one job. Beyond it, reading them is cheaper.
 const LOOKUPS_MAX: usize = 4_096;
@@ -25,7 +28,9 @@ const DUE_MAX: usize = 100_000;
 /// The frames in which each trace may have records that were not chosen.
 type Traces = BTreeMap<TraceId, Vec<Range<u64>>>;
 
+/// The frames that a job has to read.
 enum Frames {
+    /// The search yields `None` if the index is not used or has no result.
     Searching(BoxFuture<'static, Option<Vec<Range<u64>>>>),
     /// The ranges that are left to read, with the first one last.
     Found(Vec<Range<u64>>),
@@ -108,7 +113,6 @@ impl Late {
         let shard = copier.shard();
         let frames = match samplers.index() {
             Some(index) if wanted.len() <= LOOKUPS_MAX => index(shard.signal, shard.log.clone(), wanted),
-            // Without a result from the index, all frames of the periods are read.
             _ => std::future::ready(None).boxed(),
         };
         self.job = Some(Job { traces, frames: Frames::Searching(frames), released: None, copies: Vec::new() });
@@ -117,69 +121,116 @@ impl Late {
     /// Continues the job with one batch, and returns the number of copied records.
     pub(super) fn copy(&mut self, copier: &Copier, kept: &Kept) -> Result<u64, StreamError> {
         let Some(job) = &mut self.job else { return Ok(0) };
-        if let Frames::Searching(search) = &mut job.frames {
-            let Some(found) = search.now_or_never() else { return Ok(0) };
-            job.frames =
-                Frames::Found(joined(found.unwrap_or_else(|| job.traces.values().flatten().cloned().collect())));
-        }
-
+        job.poll_search();
         let records = job.copy_batch(copier, kept)?;
-        if matches!(&job.frames, Frames::Found(left) if left.is_empty()) {
-            match outcome(&copier.shard().log, &job.copies) {
-                Outcome::Pending => return Ok(records),
-                Outcome::Refused => self.due.append(&mut job.traces),
-                Outcome::Synced => {}
-            }
-            self.job = None;
-            self.has_progressed = true;
+        if job.has_read_all() {
+            self.end_job_unless_pending(copier);
+        }
+        Ok(records)
+    }
+
+    /// Ends the job once the WAL has synced its copies. If it has refused one, the job's traces become due again.
+    fn end_job_unless_pending(&mut self, copier: &Copier) {
+        let Some(job) = &mut self.job else { return };
+        match outcome(&copier.shard().log, &job.copies) {
+            Outcome::Pending => return,
+            Outcome::Refused => self.due.append(&mut job.traces),
+            Outcome::Synced => {}
+        }
+        self.job = None;
+        self.has_progressed = true;
+    }
+}
+
+impl Job {
+    /// Takes the result of the search, if it has just ended.
+    fn poll_search(&mut self) {
+        let Frames::Searching(search) = &mut self.frames else { return };
+        let Some(found) = search.now_or_never() else { return };
+        // Without a result from the index, all frames of the periods are read.
+        let ranges = found.unwrap_or_else(|| self.traces.values().flatten().cloned().collect());
+        self.frames = Frames::Found(joined(ranges));
+    }
+
+    fn has_read_all(&self) -> bool {
+        matches!(&self.frames, Frames::Found(left) if left.is_empty())
+    }
+
+    /// Copies the traces' records from the next batch of frames, if one can be read now, and returns their number.
+    fn copy_batch(&mut self, copier: &Copier, kept: &Kept) -> Result<u64, StreamError> {
+        let Job { traces, frames: Frames::Found(left), released, copies } = self else { return Ok(0) };
+        let Some(unread) = left.last_mut() else { return Ok(0) };
+        if released.is_none() {
+            *released = copier.released(unread.start, &|id| traces.contains_key(&id));
+        }
+        // The keys are unavailable while a release runs or the WAL cannot be read. The next call retries.
+        let Some(released) = released else { return Ok(0) };
+
+        let records = RecordCopier { copier, kept, traces, released, copies }.copy_from(unread)?;
+        left.pop_if(|range| range.is_empty());
+
+        if records > 0 {
+            let shard = copier.shard();
+            let is_urgent = true;
+            shard.committer.wake(shard.log.pending().bytes, is_urgent);
         }
         Ok(records)
     }
 }
 
-impl Job {
-    /// Copies the traces' records from the next batch of frames, and returns their number.
-    fn copy_batch(&mut self, copier: &Copier, kept: &Kept) -> Result<u64, StreamError> {
-        let Job { traces, frames: Frames::Found(left), released, copies } = self else { return Ok(0) };
-        let Some(range) = left.last_mut() else { return Ok(0) };
-        if released.is_none() {
-            *released = copier.released(range.start, &|id| traces.contains_key(&id));
-        }
-        // The keys are unavailable while a release runs or the WAL cannot be read. The next call retries.
-        let Some(released) = released else { return Ok(0) };
-        let shard = copier.shard();
-        let mut reader = shard.log.search_reader(range.start);
+/// Chooses and copies the records for a [`Job`], whose fields of the same names it borrows.
+struct RecordCopier<'a> {
+    copier: &'a Copier,
+    kept: &'a Kept,
+    traces: &'a Traces,
+    released: &'a mut HashMap<u64, u32>,
+    copies: &'a mut Vec<u64>,
+}
+
+impl RecordCopier<'_> {
+    /// Copies from the first batch of `unread`, and removes that batch from the range. Returns the number of records.
+    fn copy_from(&mut self, unread: &mut Range<u64>) -> Result<u64, StreamError> {
+        let mut reader = self.copier.shard().log.search_reader(unread.start);
         let frames = reader.read(BATCH_BYTES)?.frames;
-        let end = if frames.is_empty() { range.end } else { reader.position() };
+        // An empty batch finishes the range.
+        let batch_end = if frames.is_empty() { unread.end } else { reader.position() };
+        let frames: Vec<Frame> = frames.into_iter().take_while(|frame| frame.seq < unread.end).collect();
 
         let mut records = 0;
-        for mut frame in frames.into_iter().take_while(|frame| frame.seq < range.end).collect::<Vec<_>>() {
-            if matches!(copier.role(&mut frame), FrameRole::Undecided | FrameRole::Inherited) {
-                let sent = copier.sent_from(&frame).unwrap_or_default();
-                // The closure returns `None` to skip a record, and otherwise the sampling threshold of its copy.
-                let copied = copier.copy(&frame, &mut |id, record| {
-                    if was_sent_before_hand_over(&sent, id) || !was_passed_in(traces, id, frame.seq) {
-                        return None;
-                    }
-                    if take_released(released, record.key()) {
-                        return None;
-                    }
-                    Some(kept.traces.get(key(id)).unwrap_or(0))
-                })?;
-                let copied = copied.unwrap_or_default();
-                records += copied.records;
-                copies.extend(copied.seqs);
-            }
-            range.start = frame.seq + 1;
+        for mut frame in frames {
+            records += self.copy_frame(&mut frame)?;
+            // If a later frame fails, the next call must not copy from this one again.
+            unread.start = frame.seq + 1;
+        }
+        // The reader may have got further than the last of these frames.
+        unread.start = unread.start.max(batch_end);
+        Ok(records)
+    }
+
+    /// Copies the traces' records that have not been sent from a frame, and returns their number.
+    fn copy_frame(&mut self, frame: &mut Frame) -> Result<u64, StreamError> {
+        // Records were omitted only from frames that were sampled, either here or by a member that has left.
+        let role = self.copier.role(frame);
+        if !matches!(role, FrameRole::Undecided | FrameRole::Inherited) {
+            return Ok(0);
         }
 
-        range.start = range.start.max(end);
-        left.pop_if(|range| range.is_empty());
-        if records > 0 {
-            let is_urgent = true;
-            shard.committer.wake(shard.log.pending().bytes, is_urgent);
-        }
-        Ok(records)
+        let seq = frame.seq;
+        let sent = self.copier.sent_from(frame).unwrap_or_default();
+        // The closure returns `None` to skip a record, and otherwise the sampling threshold of its copy.
+        let copied = self.copier.copy(frame, &mut |id, record| {
+            if was_sent_before_hand_over(&sent, id) || !was_passed_in(self.traces, id, seq) {
+                return None;
+            }
+            if take_released(self.released, record.key()) {
+                return None;
+            }
+            Some(self.kept.traces.get(key(id)).unwrap_or(ALWAYS_KEPT))
+        })?;
+
+        let copied = copied.unwrap_or_default();
+        self.copies.extend(copied.seqs);
+        Ok(copied.records)
     }
 }
 

@@ -40,12 +40,19 @@ pub(super) fn summarise(summariser: &Summariser, frame: &Frame, add: &mut dyn Fn
     summariser.summarise(fields, &decoded.raw, intake_meta, &mut |id, summary| add(received_ms, id, summary));
 }
 
+/// The limits of the frames that may have been missed.
+#[derive(Clone, Copy, Default)]
+struct Absence {
+    /// The node's [`Node::missed_ms`].
+    until_ms: u64,
+    /// The end of the WAL when that time was learnt. No later frame can have been missed.
+    before_seq: u64,
+}
+
 #[derive(Default)]
 pub(super) struct Reporter {
     reader: Option<Reader>,
-    /// The node's [`Node::missed_ms`], and the end of the WAL when it was learnt. No later frame can have been missed.
-    missed_ms: u64,
-    missed_before: u64,
+    absence: Absence,
 }
 
 impl Reporter {
@@ -63,39 +70,13 @@ impl Reporter {
         self.reader.take_if(|reader| reader.position() != from);
         let reader = self.reader.get_or_insert_with(|| shard.log.search_reader(from));
         let stats = shard.log.stats();
-        if node.missed_ms() > self.missed_ms {
-            self.missed_ms = node.missed_ms();
-            self.missed_before = stats.next_seq;
+        if node.missed_ms() > self.absence.until_ms {
+            self.absence = Absence { until_ms: node.missed_ms(), before_seq: stats.next_seq };
         }
 
         let mut frames = reader.read(BATCH_BYTES)?.frames;
         for frame in &mut frames {
-            // After a step back of the wall clock, a frame may be older than `receive` says.
-            let may_be_missed = frame.seq < self.missed_before
-                && copier.clock().first_time_of(frame.appended_at) / 1_000_000 <= self.missed_ms;
-            if receive(copier, frame) != FrameRole::Undecided {
-                continue;
-            }
-
-            // A hand-over does not count as a hop.
-            let is_handed_over = matches!(frame.origin, Some(FrameOrigin::Gateway { .. })) && frame.hops == 0;
-            let arrived_ms = arrived_ms(frame);
-            // Unless the answer is known already, the node is asked once, at the first trace that needs it.
-            let mut cached_is_missed = if may_be_missed { Some(true) } else { None };
-            summarise(summariser, frame, &mut |received_ms, id, summary| {
-                if id == 0 || kept.traces.get(key(id)).is_some() {
-                    return;
-                }
-                let is_missed = *cached_is_missed
-                    .get_or_insert_with(|| node.is_missed(moments_ms(copier, received_ms), arrived_ms, is_handed_over));
-                if is_missed {
-                    node.keep(id, Doubt::Unreachable);
-                } else if kept.may_have_forgotten(key(id)) {
-                    node.keep(id, Doubt::Memory);
-                } else {
-                    node.report(shard.shard, frame.seq, id, summary, arrived_ms.min(now_ms));
-                }
-            });
+            report_frame(frame, self.absence, copier, summariser, kept, node, now_ms);
         }
 
         let through_ms =
@@ -103,4 +84,45 @@ impl Reporter {
         node.reported(shard.shard, reader.position(), through_ms.min(now_ms));
         Ok(frames.iter().map(|frame| frame.payload.len()).sum())
     }
+}
+
+/// Reports the traces of a frame that are not kept yet. Those whose decision may be unknown here are kept instead.
+fn report_frame(
+    frame: &mut Frame,
+    absence: Absence,
+    copier: &Copier,
+    summariser: &Summariser,
+    kept: &Kept,
+    node: &mut Node,
+    now_ms: u64,
+) {
+    // After a step back of the wall clock, a frame may be older than `receive` says.
+    let may_be_missed = frame.seq < absence.before_seq
+        && copier.clock().first_time_of(frame.appended_at) / 1_000_000 <= absence.until_ms;
+    let role = receive(copier, frame);
+    if role != FrameRole::Undecided {
+        return;
+    }
+
+    // A hand-over does not count as a hop.
+    let is_handed_over = matches!(frame.origin, Some(FrameOrigin::Gateway { .. })) && frame.hops == 0;
+    let shard = copier.shard().shard;
+    let arrived_ms = arrived_ms(frame);
+    // Unless the answer is known already, the node is asked once, at the first trace that needs it.
+    let mut cached_is_missed = if may_be_missed { Some(true) } else { None };
+    summarise(summariser, frame, &mut |received_ms, id, summary| {
+        // An ID of 0 means that the span has no trace, so there is nothing to decide.
+        if id == 0 || kept.traces.get(key(id)).is_some() {
+            return;
+        }
+        let is_missed = *cached_is_missed
+            .get_or_insert_with(|| node.is_missed(moments_ms(copier, received_ms), arrived_ms, is_handed_over));
+        if is_missed {
+            node.keep(id, Doubt::Unreachable);
+        } else if kept.may_have_forgotten(key(id)) {
+            node.keep(id, Doubt::Memory);
+        } else {
+            node.report(shard, frame.seq, id, summary, arrived_ms.min(now_ms));
+        }
+    });
 }

@@ -23,7 +23,7 @@ use wal::{Disk, Durability, Frame, Log, Outcome, Reader};
 const BATCHES_PER_TURN: usize = 8;
 const SUFFIX: &str = ".passed";
 /// The sampling threshold of a trace that is not kept by chance.
-const ALWAYS_KEPT: Threshold = 0;
+pub(super) const ALWAYS_KEPT: Threshold = 0;
 
 /// Why a stream cannot continue now.
 #[derive(Debug, thiserror::Error)]

@@ -15,7 +15,7 @@ pub(crate) use stream_rates::StreamRates;
 use crate::body::Body;
 use crate::connection::{Attempt, Connection};
 use crate::destination::{ConnectContext, DeliveryPolicy, Destination, EncoderContext, Encoders};
-use crate::encoder::{Encoder, PartialResult, Remedy};
+use crate::encoder::{Encoder, Named, PartialResult, Remedy};
 use crate::http_connection;
 use crate::http_protocol::{EMPTY_SNAPPY, HttpProtocol, HttpRequest, PROTOBUF};
 use crate::push::{PLANNED_BYTES, Push};
@@ -35,7 +35,7 @@ use std::time::Duration;
 use store::quarantine::{Header, ItemFormat};
 use wal::Frame;
 
-/// Loki accepts entries that are up to an hour behind the newest one of their stream.
+/// Loki accepts entries that are up to an hour behind the newest one of their stream. Half of that leaves a margin.
 const ORDER: Order = Order::Within(Duration::from_secs(1_800));
 
 impl Destination for config::Loki {
@@ -94,6 +94,27 @@ struct PushEncoder {
     blocked_tenants: BTreeSet<String>,
 }
 
+impl PushEncoder {
+    fn note_blocking(&mut self, tenant: &str, response: &Response) {
+        if rejections::is_blocked(response) {
+            self.blocked_tenants.insert(tenant.to_owned());
+        } else if response.is_plain_success() {
+            self.blocked_tenants.remove(tenant);
+        }
+    }
+
+    /// Remembers the rate limit of a tenant's streams, if any entries were refused for it.
+    fn note_rate_limit(&mut self, tenant: &str, not_stored: &[Named]) {
+        for entries in not_stored {
+            if entries.reason == STREAM_RATE
+                && let Remedy::Slower(throttle) = &entries.remedy
+            {
+                self.rates.set_limit(tenant, throttle.bytes_per_s);
+            }
+        }
+    }
+}
+
 impl Encoder for PushEncoder {
     fn round(
         &mut self,
@@ -108,35 +129,27 @@ impl Encoder for PushEncoder {
     /// Returns the entries that Loki has not stored, or may not have. `None` means that the response applies to the
     /// whole push.
     fn partial_result(&mut self, tenant: &str, push: &Push, response: &Response) -> Option<PartialResult> {
-        if rejections::is_blocked(response) {
-            self.blocked_tenants.insert(tenant.to_owned());
-        } else if response.is_plain_success() {
-            self.blocked_tenants.remove(tenant);
-        }
+        self.note_blocking(tenant, response);
 
-        let mut named = named_entries(push, response, &self.node).unwrap_or_default();
-        if named.is_empty() && !response.is_plain_success() {
+        let mut not_stored = named_entries(push, response, &self.node).unwrap_or_default();
+        if not_stored.is_empty() && !response.is_plain_success() {
             return None;
         }
         // If a push of a blocked tenant has an invalid entry, Loki reports only that one, although it stores none.
         if self.blocked_tenants.contains(tenant)
-            && let Some(others) = rejections::other_entries(push, &named)
+            && let Some(others) = rejections::other_entries(push, &not_stored)
         {
-            named.push(others);
+            not_stored.push(others);
         }
 
-        let is_any_stored = named.iter().map(|named| named.push.items).sum::<u64>() < push.items;
-        for named in &named {
-            if let (Remedy::Slower(throttle), STREAM_RATE) = (&named.remedy, named.reason) {
-                self.rates.set_limit(tenant, throttle.bytes_per_s);
-            }
-        }
+        let is_any_stored = not_stored.iter().map(|entries| entries.push.items).sum::<u64>() < push.items;
+        self.note_rate_limit(tenant, &not_stored);
 
         // Loki reports limits only for the last stream, so it may have dropped entries of others even in a success.
-        if let Some(doubtful) = rejections::unconfirmed_entries(push, &named, self.rates.knows_limit(tenant)) {
-            named.push(doubtful);
+        if let Some(doubtful) = rejections::unconfirmed_entries(push, &not_stored, self.rates.knows_limit(tenant)) {
+            not_stored.push(doubtful);
         }
-        if named.is_empty() { None } else { Some(PartialResult { named, is_any_stored }) }
+        if not_stored.is_empty() { None } else { Some(PartialResult { named: not_stored, is_any_stored }) }
     }
 
     fn names_records(&self, push: &Push, response: &Response) -> bool {
@@ -150,11 +163,11 @@ impl Encoder for PushEncoder {
     }
 
     fn restore_labels(&self, item: &Header, request: Bytes) -> Result<Bytes, String> {
+        // The encoder quarantines a record that exceeds a limit as OTLP, together with the labels of its stream.
         if item.format != "otlp" || item.labels.is_empty() {
             return Ok(request);
         }
 
-        // The item's labels identify the stream that it originally belonged to.
         let moved = restore::in_stream(&request, &item.labels).ok_or("failed to restore the item's stream labels")?;
         Ok(moved.into())
     }

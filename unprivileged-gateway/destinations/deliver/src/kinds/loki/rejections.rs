@@ -1,9 +1,11 @@
 //! Finds the entries that Loki has rejected or may have dropped, and decides how to send them again.
+//!
+//! A response *names* the entries that it reports as not stored. An entry's *number* is its position in the push.
 
 use crate::encoder::{Named, Remedy};
 use crate::push::{Form, Push, Unconfirmed, source_of};
 use crate::response::{Response, is_binary};
-use logs::loki::push_response::{self, NO_METADATA, STREAM_LIMIT, STREAM_RATE, TOO_FAR_BEHIND};
+use logs::loki::push_response::{self, NO_METADATA, Rejected, STREAM_LIMIT, STREAM_RATE, TOO_FAR_BEHIND};
 use logs::loki::pushed::{Change, Pushed};
 use retry::{Status, Throttle};
 use std::collections::BTreeSet;
@@ -22,37 +24,62 @@ pub(crate) fn named_entries(push: &Push, response: &Response, node: &str) -> Opt
 
     let pushed = Pushed::read(&push.body)?;
     let mut named = Vec::new();
-    for push_response::Rejected { reason, text, entries: numbers } in
-        push_response::rejected(&pushed, &response.message)
-    {
-        let select = |change: Change<'_>| pushed.select(change, |number| numbers.contains(&number));
-        let mut entries = select(Change::default())?;
-        let mut remedy = Remedy::None;
-        match reason {
-            STREAM_RATE | STREAM_LIMIT => {
-                let bytes_per_s = push_response::stream_rate(&response.message);
-                remedy = Remedy::Slower(Throttle { bytes_per_s, retry_after: response.retry_after });
-            }
-            // Any other 429 is the limit of the tenant, whatever streams it mentions.
-            _ if status == 429 => return None,
-            TOO_FAR_BEHIND if !is_late => {
-                entries = select(Change { label: Some((LATE, node)), ..Change::default() })?;
-                remedy = Remedy::Again;
-            }
-            NO_METADATA => {
-                let without = select(Change { without_metadata: true, ..Change::default() })?;
-                if without.raw_bytes < entries.raw_bytes {
-                    entries = without;
-                    remedy = Remedy::Reduced;
-                }
-            }
-            _ => {}
+    for rejected in push_response::rejected(&pushed, &response.message) {
+        // A 429 for any reason but these two is the limit of the tenant, whatever streams it mentions.
+        if status == 429 && !matches!(rejected.reason, STREAM_RATE | STREAM_LIMIT) {
+            return None;
         }
-        let push = push.with_entries(entries, *is_late || matches!(remedy, Remedy::Again));
-        // Loki writes a line for each entry.
-        named.push(Named { push, numbers, remedy, reason, text: text.lines().next().unwrap_or_default().to_owned() });
+
+        let (remedy, entries) = choose_remedy(&pushed, &rejected, response, *is_late, node)?;
+        let has_late_label = *is_late || matches!(remedy, Remedy::Again);
+        named.push(Named {
+            push: push.with_entries(entries, has_late_label),
+            numbers: rejected.entries,
+            remedy,
+            reason: rejected.reason,
+            // Loki writes a line for each entry.
+            text: rejected.text.lines().next().unwrap_or_default().to_owned(),
+        });
     }
     if named.is_empty() { None } else { Some(named) }
+}
+
+/// Returns the remedy for rejected entries, and the entries in the form that it needs. `is_late` says that they have
+/// the label [`LATE`] already.
+fn choose_remedy(
+    pushed: &Pushed,
+    rejected: &Rejected,
+    response: &Response,
+    is_late: bool,
+    node: &str,
+) -> Option<(Remedy, logs::loki::Push)> {
+    let unchanged = select(pushed, &rejected.entries, Change::default())?;
+    match rejected.reason {
+        STREAM_RATE | STREAM_LIMIT => {
+            let bytes_per_s = push_response::stream_rate(&response.message);
+            Some((Remedy::Slower(Throttle { bytes_per_s, retry_after: response.retry_after }), unchanged))
+        }
+        TOO_FAR_BEHIND if !is_late => {
+            let labelled =
+                select(pushed, &rejected.entries, Change { label: Some((LATE, node)), ..Change::default() })?;
+            Some((Remedy::Again, labelled))
+        }
+        NO_METADATA => {
+            let reduced = select(pushed, &rejected.entries, Change { without_metadata: true, ..Change::default() })?;
+            let had_metadata = reduced.raw_bytes < unchanged.raw_bytes;
+            Some(if had_metadata { (Remedy::Reduced, reduced) } else { (Remedy::None, unchanged) })
+        }
+        _ => Some((Remedy::None, unchanged)),
+    }
+}
+
+/// Encodes a push with only the entries that have these numbers.
+fn select(pushed: &Pushed, numbers: &BTreeSet<usize>, change: Change<'_>) -> Option<logs::loki::Push> {
+    pushed.select(change, |number| numbers.contains(&number))
+}
+
+fn is_named(named: &[Named], number: usize) -> bool {
+    named.iter().any(|entries| entries.numbers.contains(&number))
 }
 
 /// Whether a response says that Loki stores nothing of the tenant, because of `block_ingestion_until`.
@@ -63,9 +90,8 @@ pub(super) fn is_blocked(response: &Response) -> bool {
 /// Returns the entries that are not in `named`, so that they are sent again.
 pub(super) fn other_entries(push: &Push, named: &[Named]) -> Option<Named> {
     let pushed = Pushed::read(&push.body)?;
-    let is_other = |number: &usize| named.iter().all(|named| !named.numbers.contains(number));
-    let numbers: BTreeSet<usize> = (0..pushed.entries()).filter(is_other).collect();
-    let entries = pushed.select(Change::default(), |number| numbers.contains(&number))?;
+    let numbers: BTreeSet<usize> = (0..pushed.entries()).filter(|number| !is_named(named, *number)).collect();
+    let entries = select(&pushed, &numbers, Change::default())?;
 
     let push = push.with_entries(entries, matches!(push.form, Form::Loki { is_late: true }));
     Some(Named { push, numbers, remedy: Remedy::Again, reason: "refused", text: String::new() })
@@ -82,8 +108,8 @@ pub(crate) fn unconfirmed_entries(push: &Push, named: &[Named], is_rate_limited:
     let pushed = Pushed::read(&push.body)?;
     let doubtful = pushed.streams().filter(|(labels, ..)| may_be_dropped(labels));
     let numbers = doubtful.flat_map(|(_, first, entries)| first..first + entries.len());
-    let numbers: BTreeSet<usize> = numbers.filter(|n| named.iter().all(|named| !named.numbers.contains(n))).collect();
-    let push = push.with_entries(pushed.select(Change::default(), |number| numbers.contains(&number))?, false);
+    let numbers: BTreeSet<usize> = numbers.filter(|number| !is_named(named, *number)).collect();
+    let push = push.with_entries(select(&pushed, &numbers, Change::default())?, false);
     let text = "Loki limits streams, and reports that only for the last stream of a push".to_owned();
     Some(Named { push, numbers, remedy: Remedy::Slower(Throttle::default()), reason: STREAM_RATE, text })
 }

@@ -3,6 +3,9 @@
 //! A receiver rejects a whole request for one out-of-order sample, and may have newer samples than this gateway knows
 //! of, so zeros are sent in separate requests. Invariant: a zero is sent after the earlier samples of its series and
 //! before the later ones. Otherwise the zeros of a batch share requests, so that new series need few requests.
+//!
+//! For example, let `a` and `b` be samples of two series, and `a0` and `b0` their zeros. The sequence `a0 a b0 b a0 a`
+//! is sent as `[a0 b0] [a b] [a0] [a]`, because the second zero of `a` must follow its first sample.
 
 use crate::push::{Content, Push, TargetPart};
 use std::collections::HashSet;
