@@ -26,11 +26,8 @@ struct Position {
 /// keeps.
 pub fn keep_newest(backlogs: &[(&Log, u64)], bytes: u64) -> Result<Vec<u64>, ReadError> {
     let positions: Vec<KnownPositions> = backlogs.iter().map(|(log, from)| KnownPositions::of(log, *from)).collect();
-    let mut times: Vec<u64> = positions.iter().flat_map(|backlog| &backlog.known).map(|p| p.appended_at).collect();
-    times.sort_unstable();
     // If the frames since a time exceed the limit by themselves, the older ones are dropped without being read.
-    let exceeds = |time: &u64| positions.iter().map(|backlog| backlog.bytes_since(*time)).sum::<u64>() > bytes;
-    let dropped_before = times[..times.partition_point(exceeds)].last().copied().unwrap_or(0);
+    let dropped_before = latest_time_exceeding(&positions, bytes).unwrap_or(0);
 
     // From there on, the oldest frame of all backlogs is dropped until the rest fits.
     let mut scans = Vec::new();
@@ -43,6 +40,19 @@ pub fn keep_newest(backlogs: &[(&Log, u64)], bytes: u64) -> Result<Vec<u64>, Rea
         oldest.advance()?;
     }
     Ok(scans.iter().map(Scan::seq).collect())
+}
+
+/// Returns the latest known time since which the backlogs together have certainly got more than `bytes` of payload.
+///
+/// If they have got 30, 20 and 10 MB since the times 1, 2 and 3, the result for 15 MB is 2.
+fn latest_time_exceeding(backlogs: &[KnownPositions], bytes: u64) -> Option<u64> {
+    let mut times: Vec<u64> = backlogs.iter().flat_map(|backlog| &backlog.known).map(|p| p.appended_at).collect();
+    times.sort_unstable();
+    let exceeding = times.partition_point(|time| {
+        let bytes_since: u64 = backlogs.iter().map(|backlog| backlog.bytes_since(*time)).sum();
+        bytes_since > bytes
+    });
+    times[..exceeding].last().copied()
 }
 
 impl Log {

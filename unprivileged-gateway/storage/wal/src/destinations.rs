@@ -3,6 +3,8 @@
 //! Every change is written twice, and synced before or together with the next frame. `from: now|oldest` applies only to
 //! the first registration. If any of the state was unreadable, an unknown destination starts at the oldest frame,
 //! because its registration may have been lost. A destination is never removed for being idle.
+//!
+//! The *ID* of a destination is `kind/name`. Its *UID* is a random number that stays the same through a rename.
 
 use crate::commit::{AbortOnPanic, CommitFailed};
 use crate::log::{Committer, Inner, Log};
@@ -129,34 +131,59 @@ impl Inner {
     ) -> Vec<(DestinationId, DroppedBacklog)> {
         let wanted_ids: Vec<DestinationId> = wanted.iter().map(Destination::id).collect();
         for destination in wanted {
-            let known =
-                self.registry.lock().find(&destination.id()).map(|registered| (registered.uid, registered.on_remove));
-            // A previous name that is still configured belongs to another destination, so that is no rename.
-            let old = destination
-                .was
-                .as_ref()
-                .map(|was| DestinationId::new(&destination.kind, was))
-                .filter(|old| !wanted_ids.contains(old));
-            let renamed = old.and_then(|old| self.registry.lock().find(&old).map(|registered| registered.uid));
-            match (known, renamed) {
-                (Some((uid, on_remove)), _) => {
-                    if on_remove != destination.on_remove {
-                        self.change(committer, uid, destination);
-                    }
-                }
-                (None, Some(uid)) => self.change(committer, uid, destination),
-                (None, None) => self.add(committer, destination, now, true),
-            }
+            self.update_or_add(committer, destination, &wanted_ids, now);
         }
 
         let mut discarded = Vec::new();
+        for (id, uid) in self.mark_configured(&wanted_ids) {
+            let backlog = self.delete_destination(committer, uid);
+            discarded.push((id, backlog));
+        }
+        discarded
+    }
+
+    /// Updates the registration that has a destination's name, or else the one with its previous name, or adds one.
+    fn update_or_add(
+        &self,
+        committer: &mut Committer,
+        destination: &Destination,
+        wanted_ids: &[DestinationId],
+        now: u64,
+    ) {
+        let known =
+            self.registry.lock().find(&destination.id()).map(|registered| (registered.uid, registered.on_remove));
+        let renamed = self.uid_of_previous_name(destination, wanted_ids);
+        if let Some((uid, on_remove)) = known {
+            if on_remove != destination.on_remove {
+                self.change(committer, uid, destination);
+            }
+        } else if let Some(uid) = renamed {
+            self.change(committer, uid, destination);
+        } else {
+            let configured = true;
+            self.add(committer, destination, now, configured);
+        }
+    }
+
+    fn uid_of_previous_name(&self, destination: &Destination, wanted_ids: &[DestinationId]) -> Option<u64> {
+        let previous = DestinationId::new(&destination.kind, destination.was.as_ref()?);
+        // A previous name that is still configured belongs to another destination, so that is no rename.
+        if wanted_ids.contains(&previous) {
+            return None;
+        }
+        self.registry.lock().find(&previous).map(|registered| registered.uid)
+    }
+
+    /// Notes which destinations are configured. Returns the ID and UID of the others that have `on_remove: discard`.
+    fn mark_configured(&self, wanted_ids: &[DestinationId]) -> Vec<(DestinationId, u64)> {
+        let mut to_discard = Vec::new();
         for registered in self.registry.lock().by_uid.values_mut() {
             registered.configured = wanted_ids.contains(&registered.id());
             if !registered.configured && registered.on_remove == OnRemove::Discard {
-                discarded.push((registered.id(), registered.uid));
+                to_discard.push((registered.id(), registered.uid));
             }
         }
-        discarded.into_iter().map(|(id, uid)| (id, self.delete_destination(committer, uid))).collect()
+        to_discard
     }
 
     fn add(&self, committer: &mut Committer, destination: &Destination, now: u64, configured: bool) {

@@ -7,6 +7,8 @@
 //! *gap* tells the other node that a range of sequence numbers will not be sent.
 //!
 //! If every destination has the frames 5 and 6 but one lacks 7, the items are the gap `5..7` and then frame 7.
+//! Examining 5 and 6 yields no item, and moves only `examined_upto` to 7. The gap brings `reported_upto` to 7 as well,
+//! and frame 7 moves both to 8.
 
 use crate::frame::Frame;
 use crate::log::Log;
@@ -105,6 +107,8 @@ struct UnackedFrame {
 /// Reads the frames of one epoch.
 struct EpochReader {
     epoch: Epoch,
+    /// The value of `done` for a frame that no destination needs.
+    all_done: u64,
     /// The number after the last one that was reported.
     reported_upto: u64,
     /// The number after the last one that was examined. The frames from `reported_upto` to here form the next gap.
@@ -160,7 +164,7 @@ impl HandOverReader {
             if acked.is_empty() {
                 return Ok(movement);
             }
-            movement.extend(self.cursor_advances(&acked));
+            movement.extend(self.advance_destinations(&acked));
         }
     }
 
@@ -188,51 +192,31 @@ impl HandOverReader {
         let ReadBatch { frames, skipped } = batch;
         let holes = skipped.into();
         let frames = frames.into();
-        self.current =
-            Some(EpochReader { epoch, reported_upto: next, examined_upto: next, reader, holes, frames, ended: false });
+        self.current = Some(EpochReader {
+            epoch,
+            all_done: bits(&self.destinations, |_| true),
+            reported_upto: next,
+            examined_upto: next,
+            reader,
+            holes,
+            frames,
+            ended: false,
+        });
         Ok(Some(range))
     }
 
     /// Returns the next item to send, in sequence order.
     pub fn next_item(&mut self) -> Result<HandOverItem, ReadError> {
         let Some(current) = &mut self.current else { return Ok(HandOverItem::End) };
-        let all_destinations = bits(&self.destinations, |_| true);
         while !current.ended {
             if self.unacked.len() >= UNACKED_MAX {
                 // Frames that no destination needs are acknowledged too, but only after they were announced.
                 return Ok(current.take_pending_gap().unwrap_or(HandOverItem::Wait));
             }
 
-            if let Some(skipped) = current.holes.pop_front() {
-                current.examined_upto = current.examined_upto.max(skipped.to);
-                self.unacked.push_back(unacked_hole(&skipped));
-                if let Some(gap) = current.take_gap(skipped.to, skipped.items) {
-                    return Ok(gap);
-                }
-                continue;
-            }
-
-            let Some(frame) = current.frames.pop_front() else {
-                current.refill()?;
-                continue;
-            };
-            if frame.epoch != current.epoch {
-                current.ended = true;
-                continue;
-            }
-
-            let done = bits(&self.destinations, |d| frame.seq < d.from || frame.is_done(&d.id));
-            let is_needed = done != all_destinations;
-            if is_needed && let Some(gap) = current.take_gap(frame.seq, 0) {
-                // The frames that were skipped are announced first, and the next call returns this one.
-                current.frames.push_front(frame);
-                return Ok(gap);
-            }
-            current.examined_upto = frame.seq + 1;
-            self.unacked.push_back(unacked_frame(&self.destinations, &frame));
-            if is_needed {
-                current.reported_upto = frame.seq + 1;
-                return Ok(HandOverItem::Frame { frame, done });
+            let item = current.examine_next(&self.destinations, &mut self.unacked)?;
+            if let Some(item) = item {
+                return Ok(item);
             }
         }
         Ok(current.take_pending_gap().unwrap_or(HandOverItem::End))
@@ -246,11 +230,11 @@ impl HandOverReader {
         }
         let acked: Vec<UnackedFrame> =
             std::iter::from_fn(|| self.unacked.pop_front_if(|frame| frame.end <= upto)).collect();
-        Ok(self.cursor_advances(&acked))
+        Ok(self.advance_destinations(&acked))
     }
 
-    /// Returns a cursor movement for each destination that still needed the acknowledged frames.
-    fn cursor_advances(&mut self, acked: &[UnackedFrame]) -> Vec<CursorAdvance> {
+    /// Moves each destination that still needed the acknowledged frames past them, and returns these movements.
+    fn advance_destinations(&mut self, acked: &[UnackedFrame]) -> Vec<CursorAdvance> {
         let Some(end) = acked.last().map(|last| last.end) else { return Vec::new() };
         let mut all = Vec::new();
         for (at, d) in self.destinations.iter_mut().enumerate().filter(|(_, d)| d.from < end) {
@@ -296,6 +280,61 @@ fn unacked_hole(skipped: &Skipped) -> UnackedFrame {
 }
 
 impl EpochReader {
+    /// Examines the next hole or frame, or reads more if none is left. Returns the item to send, if that yields one.
+    fn examine_next(
+        &mut self,
+        destinations: &[PendingDestination],
+        unacked: &mut VecDeque<UnackedFrame>,
+    ) -> Result<Option<HandOverItem>, ReadError> {
+        if let Some(hole) = self.holes.pop_front() {
+            return Ok(self.examine_hole(&hole, unacked));
+        }
+        if let Some(frame) = self.frames.pop_front() {
+            return Ok(self.examine_frame(frame, destinations, unacked));
+        }
+        self.refill()?;
+        Ok(None)
+    }
+
+    /// Adds a hole to `unacked` and returns its gap, which also covers the frames that were skipped just before it.
+    fn examine_hole(&mut self, hole: &Skipped, unacked: &mut VecDeque<UnackedFrame>) -> Option<HandOverItem> {
+        self.examined_upto = self.examined_upto.max(hole.to);
+        unacked.push_back(unacked_hole(hole));
+        self.take_gap(hole.to, hole.items)
+    }
+
+    /// Returns the frame, or the gap that must precede it. Returns `None` if the frame is skipped or ends the epoch.
+    fn examine_frame(
+        &mut self,
+        frame: Frame,
+        destinations: &[PendingDestination],
+        unacked: &mut VecDeque<UnackedFrame>,
+    ) -> Option<HandOverItem> {
+        if frame.epoch != self.epoch {
+            self.ended = true;
+            return None;
+        }
+
+        let done = bits(destinations, |destination| frame.seq < destination.from || frame.is_done(&destination.id));
+        if done == self.all_done {
+            // The frame is skipped, and becomes part of the next gap.
+            self.examined_upto = frame.seq + 1;
+            unacked.push_back(unacked_frame(destinations, &frame));
+            return None;
+        }
+        if self.reported_upto < frame.seq {
+            // The numbers before the frame are reported first, and the next call examines it again.
+            let gap = self.take_gap(frame.seq, 0);
+            self.frames.push_front(frame);
+            return gap;
+        }
+
+        self.examined_upto = frame.seq + 1;
+        self.reported_upto = frame.seq + 1;
+        unacked.push_back(unacked_frame(destinations, &frame));
+        Some(HandOverItem::Frame { frame, done })
+    }
+
     /// Reads the next holes and frames, or notes that there are none.
     fn refill(&mut self) -> Result<(), ReadError> {
         let ReadBatch { frames, skipped } = self.reader.read(READ_BYTES)?;

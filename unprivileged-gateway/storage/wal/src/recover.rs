@@ -10,6 +10,10 @@
 //! records for it. A *hole* is a range of unreadable bytes; its frames count as *torn* if it is in the tail.
 //! The *nonce* of a segment seeds its checksums. *Sync markers* between the records repeat it, in case the header is
 //! lost. To *walk* a segment is to read all its records.
+//!
+//! For example, the last segment has records at the offsets 1,000, 2,000 and 3,000, and the third states that the file
+//! was synced up to 2,000 when it was written. The last two records are then the tail. A hole at 1,000 would be damage,
+//! and one at 2,000 would be torn.
 
 use crate::disk::{Disk, DiskFile};
 use crate::group::{FramePosition, POINT_EVERY_BYTES, RunningTotals};
@@ -146,21 +150,33 @@ pub(crate) fn run(disk: &dyn Disk) -> io::Result<RecoveredLog> {
     recovered.frozen = segment_files.iter().find_map(frozen_reason);
 
     let base = find_base(&segment_files, &ends);
+    let mut walk = walk_segments(&segment_files, &ends, base, &mut recovered.segments);
+
+    // On a full disk, the position that all cursors have passed is saved as the name of an empty file.
+    apply_markers(&names, recovered.newest, &mut walk.state);
+    finish(&mut recovered, walk, base, &segment_files);
+    Ok(recovered)
+}
+
+/// Adds an entry for each file to `segments`. A segment before the base is walked only if its end is not stated.
+fn walk_segments(
+    segment_files: &[SegmentFile],
+    ends: &BTreeMap<u64, u64>,
+    base: Option<u64>,
+    segments: &mut Vec<Segment>,
+) -> Walk {
     let mut walk = Walk { state: LiveState { next_seq: 1, ..LiveState::default() }, ..Walk::default() };
     for (i, segment_file) in segment_files.iter().enumerate() {
         let stated_end = ends.get(&segment_file.n).copied();
         let is_before_base = base.is_some_and(|base| segment_file.n < base);
         if is_before_base && let Some(end) = stated_end {
-            recovered.segments.push(segment_from_header(segment_file, end));
+            segments.push(segment_from_header(segment_file, end));
         } else {
             walk.first_walked.get_or_insert(i);
-            recovered.segments.push(walk.walk_segment(segment_file, stated_end, base));
+            segments.push(walk.walk_segment(segment_file, stated_end, base));
         }
     }
-
-    apply_markers(&names, recovered.newest, &mut walk.state);
-    finish(&mut recovered, walk, base, &segment_files);
-    Ok(recovered)
+    walk
 }
 
 /// Returns why the WAL may only be read, if a later version has marked this segment accordingly.
@@ -360,12 +376,7 @@ impl Walk {
         let end = stated_end.unwrap_or(segment_file.bytes.max(synced_at_rename));
         let segment = segment_from_header(segment_file, end);
         let Some(nonce) = segment_file.nonce else {
-            // No checksum can be verified, so the whole segment is one hole.
-            let bytes = segment_file.bytes;
-            if bytes > 0 && end > 0 {
-                self.open_holes.push(OpenHole { first_seq: self.state.next_seq, bytes, in_tail: true });
-                self.unreadable += bytes;
-            }
+            self.note_unreadable_segment(segment_file.bytes, end);
             return Segment { end: stated_end.unwrap_or(0), ..segment };
         };
 
@@ -384,6 +395,7 @@ impl Walk {
                     self.apply_record(segment_file, nonce, &record, base);
                 }
             }
+            // Records enter the tail as they are read. Removing the synced ones after each step keeps it short.
             self.remove_synced_from_tail(first_tail, stated_end.unwrap_or(findings.synced));
         }
 
@@ -392,6 +404,14 @@ impl Walk {
         self.classify_holes(findings.holes, synced);
         self.skip_numbers_past_end(segment_file, nonce, end);
         Segment { end: synced.min(end), ..findings.segment }
+    }
+
+    /// Counts a whole segment as one hole, because no checksum can be verified without its nonce.
+    fn note_unreadable_segment(&mut self, bytes: u64, end: u64) {
+        if bytes > 0 && end > 0 {
+            self.open_holes.push(OpenHole { first_seq: self.state.next_seq, bytes, in_tail: true });
+            self.unreadable += bytes;
+        }
     }
 
     /// Replays a record unless it precedes the base, and keeps it in the tail until it is known to be synced.

@@ -270,31 +270,37 @@ impl Inode {
         }
     }
 
-    /// Makes the dirty sectors durable. A sync that fails writes only a random part of them.
-    fn sync(&mut self, state: &mut DiskState, succeeds: bool) {
-        if succeeds {
-            if self.lost_by_failed_sync {
-                // The failed sectors are clean in the cache but were never written, so a later sync ignores them.
-                let dirty = std::mem::take(&mut self.dirty);
-                self.durable.resize(self.durable.len().max(self.now.len()), 0);
-                for sector in dirty.keys() {
-                    self.persist(*sector);
-                }
-            } else {
-                self.durable.clone_from(&self.now);
+    /// Makes the dirty sectors durable.
+    fn sync(&mut self) {
+        if self.lost_by_failed_sync {
+            // The failed sectors are clean in the cache but were never written, so a later sync ignores them.
+            let dirty = std::mem::take(&mut self.dirty);
+            self.durable.resize(self.durable.len().max(self.now.len()), 0);
+            for sector in dirty.keys() {
+                self.persist(*sector);
             }
         } else {
-            self.lost_by_failed_sync = true;
-            let sectors: Vec<usize> = self.dirty.keys().copied().collect();
-            if state.random_bool() {
-                self.durable.resize(self.durable.len().max(self.now.len()), 0);
-                for sector in sectors {
-                    if state.random_bool() {
-                        self.persist(sector);
-                    }
+            self.durable.clone_from(&self.now);
+        }
+        self.mark_clean();
+    }
+
+    /// Makes only a random part of the dirty sectors durable, but marks all of them as clean.
+    fn fail_sync(&mut self, state: &mut DiskState) {
+        self.lost_by_failed_sync = true;
+        let sectors: Vec<usize> = self.dirty.keys().copied().collect();
+        if state.random_bool() {
+            self.durable.resize(self.durable.len().max(self.now.len()), 0);
+            for sector in sectors {
+                if state.random_bool() {
+                    self.persist(sector);
                 }
             }
         }
+        self.mark_clean();
+    }
+
+    fn mark_clean(&mut self) {
         self.dirty.clear();
         self.lengths.clear();
     }
@@ -470,11 +476,11 @@ impl DiskFile for SimulatedFile {
     fn sync_data(&self) -> io::Result<()> {
         self.with(|node, state| match state.count_op() {
             Ok(()) => {
-                node.sync(state, true);
+                node.sync();
                 Ok(())
             }
             Err(Fault::Fail) if !state.read_only => {
-                node.sync(state, false);
+                node.fail_sync(state);
                 Err(fault_error(Fault::Fail))
             }
             Err(fault) => Err(fault_error(fault)),
