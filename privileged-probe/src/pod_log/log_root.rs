@@ -79,6 +79,23 @@ impl<'a> Listing<'a> {
     }
 
     pub(super) fn wants(&self, name: &[u8]) -> Wanted {
+        let matched = self.match_name(name);
+        let exclude = &self.place.options.exclude;
+        let is_match = matched.file || matched.directory;
+        if !is_match || exclude.is_empty() {
+            return matched;
+        }
+
+        let path = self.place.absolute(&join(self.dir, name));
+        let path = path.as_os_str().as_bytes();
+        Wanted {
+            file: matched.file && !self.excludes_file(path),
+            directory: matched.directory && !exclude.iter().any(|exclusion| exclusion.covers_directory(path)),
+        }
+    }
+
+    /// Compares a name with the layout of the container runtime, or with the root's patterns. It ignores exclusions.
+    fn match_name(&self, name: &[u8]) -> Wanted {
         let mut wanted = Wanted::default();
         if self.place.is_pods() {
             // A pod directory may begin with a dot. The gateway labels it `invalid`.
@@ -95,18 +112,20 @@ impl<'a> Listing<'a> {
             wanted.directory |= levels.may_contain(state);
         }
 
-        let exclude = &self.place.options.exclude;
-        if (wanted.file || wanted.directory) && !exclude.is_empty() {
-            let path = self.place.absolute(&join(self.dir, name));
-            let path = path.as_os_str().as_bytes();
-            // The rotated files of a container are skipped together with its live file.
-            let covers = |path: &[u8]| exclude.iter().any(|exclusion| exclusion.covers_file(path));
-            if wanted.file && (covers(path) || (self.place.has_containers() && covers(container_log(path)))) {
-                wanted.file = false;
-            }
-            wanted.directory = wanted.directory && !exclude.iter().any(|exclusion| exclusion.covers_directory(path));
-        }
         wanted
+    }
+
+    fn excludes_file(&self, path: &[u8]) -> bool {
+        let exclude = &self.place.options.exclude;
+        if exclude.iter().any(|exclusion| exclusion.covers_file(path)) {
+            return true;
+        }
+        if !self.place.has_containers() {
+            return false;
+        }
+        // The rotated files of a container are skipped together with its live file.
+        let live_path = container_log(path);
+        exclude.iter().any(|exclusion| exclusion.covers_file(live_path))
     }
 }
 

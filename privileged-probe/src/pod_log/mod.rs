@@ -9,7 +9,8 @@
 //! handles records, encodings and labels (ADR 0003).
 //!
 //! A *set* is a named group of files with common options: the pods, Docker, or one `--files NAME`. A *scan* lists the
-//! roots to find files, and a *poll* checks the known files for new bytes.
+//! roots to find files, and a *poll* checks the known files for new bytes. A *writer* is the program that has last
+//! written to a file. Whether it still has the file open decides how long an unfinished line waits.
 
 mod compressed;
 mod containers;
@@ -136,11 +137,7 @@ impl LogTailer {
         let is_full_poll = timers.full_poll.is_due(now, millis(intervals.poll));
         if is_full_poll {
             timers.full_poll.record_run(now);
-            let have_mounts_changed = self.shares.refresh();
-            if have_mounts_changed {
-                changes.needs_scan |= self.reopen_roots();
-            }
-            self.files.poll_all(sink, now);
+            self.poll_mounts_and_files(sink, changes, now);
         }
 
         let mut is_scan_pending = changes.needs_scan;
@@ -173,6 +170,15 @@ impl LogTailer {
 
         has_more_work |= self.save_if_due(timers, now, intervals.save);
         has_more_work
+    }
+
+    /// Polls all open files, and asks for a scan if a change of the mounts has replaced a root.
+    fn poll_mounts_and_files(&mut self, sink: &impl LogSink, changes: &mut Changes, now: Now) {
+        let have_mounts_changed = self.shares.refresh();
+        if have_mounts_changed {
+            changes.needs_scan |= self.reopen_roots();
+        }
+        self.files.poll_all(sink, now);
     }
 
     /// Saves the positions if that is due. Returns whether the save was urgent, since files may have waited for it.
@@ -312,12 +318,7 @@ fn open_configured_roots(options: &Options, shares: &Arc<Shares>) -> Result<Vec<
     // A root that takes the braces of a pattern literally is not expected to exist, so it causes no warning.
     let mut optional_indexes = Vec::new();
     for (name, pattern) in &options.files {
-        let invalid = |why: String| LogsError::Files { name: name.clone(), why };
-        if name.is_empty() || name == PODS || name.len() > NAME_BYTES_MAX {
-            return Err(invalid(format!("the name must be 1 to {NAME_BYTES_MAX} bytes long and must not be {PODS:?}")));
-        }
-
-        for Glob { root, levels, has_literal_braces } in Glob::parse(pattern).map_err(|e| invalid(e.to_string()))? {
+        for Glob { root, levels, has_literal_braces } in parse_files_option(name, pattern)? {
             // The patterns of one set that begin in the same directory share a root.
             match roots.iter_mut().find(|known| known.set() == Some(name) && known.path() == root) {
                 Some(LogRoot { kind: Kind::Files { patterns, .. }, .. }) => patterns.push(levels),
@@ -340,6 +341,15 @@ fn open_configured_roots(options: &Options, shares: &Arc<Shares>) -> Result<Vec<
         }
     }
     Ok(roots)
+}
+
+/// Validates one `--files NAME=GLOB`, and returns the alternatives of its pattern.
+fn parse_files_option(name: &str, pattern: &str) -> Result<Vec<Glob>, LogsError> {
+    if name.is_empty() || name == PODS || name.len() > NAME_BYTES_MAX {
+        let why = format!("the name must be 1 to {NAME_BYTES_MAX} bytes long and must not be {PODS:?}");
+        return Err(LogsError::Files { name: name.to_owned(), why });
+    }
+    Glob::parse(pattern).map_err(|error| LogsError::Files { name: name.to_owned(), why: error.to_string() })
 }
 
 fn warn_about_root(log_root: &LogRoot, error: &std::io::Error) {

@@ -31,6 +31,10 @@ pub(super) fn is_hang(error: &io::Error) -> bool {
     error.kind() == ErrorKind::TimedOut
 }
 
+fn hang_error() -> io::Error {
+    io::Error::new(ErrorKind::TimedOut, "the file system does not respond")
+}
+
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -38,21 +42,59 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[derive(Debug)]
 struct Share {
     jobs: mpsc::Sender<Job>,
-    /// While the share hangs, the files to close once it responds again.
-    hung: Mutex<Option<Vec<Arc<File>>>>,
+    health: Mutex<Health>,
+}
+
+#[derive(Debug)]
+enum Health {
+    Responding,
+    /// A call has timed out. The files that are dropped meanwhile are closed once it returns.
+    Hung {
+        files_to_close: Vec<Arc<File>>,
+    },
 }
 
 impl Share {
+    /// Runs on a worker, and passes the result of a call to the reader if that still waits for it.
+    fn finish_call<T>(&self, result: T, reply: &mpsc::Sender<T>) {
+        // The lock makes the worker and the reader agree on whether the result came in time.
+        let health = lock(&self.health);
+        if matches!(*health, Health::Responding) {
+            let _ = reply.send(result);
+        } else {
+            // The reader has given up on this call, whose return shows that the share responds again.
+            drop(health);
+            drop(result);
+            self.recover();
+        }
+    }
+
+    /// Runs on the reader, and waits for the result of a call. If that is late, it marks the share as hung.
+    fn wait_for_result<T>(&self, replies: &mpsc::Receiver<T>) -> io::Result<T> {
+        if let Ok(result) = replies.recv_timeout(PATIENCE) {
+            return Ok(result);
+        }
+
+        // The result may have arrived between the timeout and this lock.
+        let mut health = lock(&self.health);
+        if let Ok(result) = replies.try_recv() {
+            return Ok(result);
+        }
+        *health = Health::Hung { files_to_close: Vec::new() };
+        Err(hang_error())
+    }
+
     /// Closes the files that were given up during a hang, and ends it.
     fn recover(&self) {
         loop {
-            let mut hung = lock(&self.hung);
-            let Some(file) = hung.as_mut().and_then(Vec::pop) else {
-                *hung = None;
+            let mut health = lock(&self.health);
+            let Health::Hung { files_to_close } = &mut *health else { return };
+            let Some(file) = files_to_close.pop() else {
+                *health = Health::Responding;
                 return;
             };
             // Closing may block again, and the reader must not wait for the lock meanwhile.
-            drop(hung);
+            drop(health);
             drop(file);
         }
     }
@@ -64,44 +106,21 @@ pub(super) struct Access(Option<Arc<Share>>);
 
 impl Access {
     pub(super) fn is_hung(&self) -> bool {
-        self.0.as_ref().is_some_and(|share| lock(&share.hung).is_some())
+        self.0.as_ref().is_some_and(|share| matches!(*lock(&share.health), Health::Hung { .. }))
     }
 
     /// Makes a call that may block. Fails only if the share hangs; the call may then still be made later.
     pub(super) fn run<T: Send + 'static>(&self, call: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
         let Some(share) = &self.0 else { return Ok(call()) };
-        let hang = || io::Error::new(ErrorKind::TimedOut, "the file system does not respond");
         if self.is_hung() {
-            return Err(hang());
+            return Err(hang_error());
         }
 
         let (reply, replies) = mpsc::channel();
-        let theirs = share.clone();
-        let job = move || {
-            let result = call();
-            // The lock makes the worker and the reader agree on whether the result came in time.
-            let hung = lock(&theirs.hung);
-            if hung.is_none() {
-                let _ = reply.send(result);
-            } else {
-                // The reader has given up on this call, whose return shows that the share responds again.
-                drop(hung);
-                drop(result);
-                theirs.recover();
-            }
-        };
-        share.jobs.send(Box::new(job)).map_err(|_| hang())?;
-        if let Ok(result) = replies.recv_timeout(PATIENCE) {
-            return Ok(result);
-        }
-
-        // The result may have arrived between the timeout and this lock.
-        let mut hung = lock(&share.hung);
-        if let Ok(result) = replies.try_recv() {
-            return Ok(result);
-        }
-        *hung = Some(Vec::new());
-        Err(hang())
+        let worker_share = share.clone();
+        let job: Job = Box::new(move || worker_share.finish_call(call(), &reply));
+        share.jobs.send(job).map_err(|_| hang_error())?;
+        share.wait_for_result(&replies)
     }
 }
 
@@ -141,9 +160,14 @@ impl GuardedFile {
 
 impl Drop for GuardedFile {
     fn drop(&mut self) {
-        let (Some(file), Some(share)) = (self.file.take(), &self.access.0) else { return };
-        if let Some(closing) = lock(&share.hung).as_mut() {
-            closing.push(file);
+        let Some(file) = self.file.take() else { return };
+        let Some(share) = &self.access.0 else {
+            // A file on a local disk is closed directly.
+            drop(file);
+            return;
+        };
+        if let Health::Hung { files_to_close } = &mut *lock(&share.health) {
+            files_to_close.push(file);
             return;
         }
         // After a timeout the worker still closes the file.
@@ -182,7 +206,7 @@ impl Shares {
 
     /// Returns an access that belongs to no mount, for a path that may lead anywhere.
     pub(super) fn new_access(&self) -> Access {
-        Access(Some(Arc::new(Share { jobs: self.jobs.clone(), hung: Mutex::default() })))
+        Access(Some(Arc::new(Share { jobs: self.jobs.clone(), health: Mutex::new(Health::Responding) })))
     }
 
     /// Returns the access of the innermost share on an absolute path without symlinks, if there is one.
@@ -213,7 +237,7 @@ impl Shares {
         let before = std::mem::take(&mut *mounts);
         for (id, path) in text.split(|b| *b == b'\n').filter_map(share_in) {
             // An unchanged mount keeps its access, so that a hang is not forgotten.
-            let known = before.get(&path).filter(|(known, _)| known == id).cloned();
+            let known = before.get(&path).filter(|(known_id, _)| known_id == id).cloned();
             mounts.insert(path, known.unwrap_or_else(|| (id.to_vec(), self.new_access())));
         }
     }

@@ -86,7 +86,11 @@ impl OpenFiles {
         let Ok((free, size @ 1..)) = self.open[&inodes[0]].disk_space() else { return };
         let mut held_bytes: u64 = inodes.iter().map(|inode| self.open[inode].allocated_bytes).sum();
         let allowed = allowed_bytes(free.saturating_add(held_bytes), size);
-        if held_bytes <= allowed || self.may_finish_reading(device, free, now) {
+        if held_bytes <= allowed {
+            return;
+        }
+        let free_at_excess = *self.free_at_excess.entry(device).or_insert(free);
+        if self.may_finish_reading(free, free_at_excess, now) {
             return;
         }
 
@@ -101,11 +105,11 @@ impl OpenFiles {
     }
 
     /// Returns whether the files may exceed their limit, because reading goes on and the disk has hardly got fuller.
-    /// A file takes no more space than before its deletion. The first call notes the free space for later ones.
-    fn may_finish_reading(&mut self, device: u64, free: u64, now: Now) -> bool {
-        let at_excess = *self.free_at_excess.entry(device).or_insert(free);
+    /// A file takes no more space than before its deletion. `free_at_excess` is the free space when the files first
+    /// exceeded the limit.
+    fn may_finish_reading(&self, free: u64, free_at_excess: u64, now: Now) -> bool {
         let is_reading = now.mono < self.sent_at + STOPPED_MS;
-        let free_min = at_excess - at_excess / REMAINDER_DIVISOR;
+        let free_min = free_at_excess - free_at_excess / REMAINDER_DIVISOR;
         is_reading && free > free_min
     }
 
@@ -136,12 +140,7 @@ impl OpenFiles {
 
     /// Closes the deleted files whose archives are open. Returns those for which that is not known yet.
     fn close_archived(&mut self, sink: &dyn LogSink, now: Now) -> HashSet<Inode> {
-        let mut by_size = HashMap::<u32, Vec<Inode>>::new();
-        for inode in &self.ending {
-            if let Some(size) = self.open.get(inode).and_then(TailedFile::stated_size) {
-                by_size.entry(size).or_default().push(*inode);
-            }
-        }
+        let by_size = self.archives_by_size();
 
         let mut comparing = HashSet::new();
         for inode in self.held_files() {
@@ -164,6 +163,17 @@ impl OpenFiles {
             }
         }
         comparing
+    }
+
+    /// Returns the open archives by the uncompressed size that their trailers state.
+    fn archives_by_size(&self) -> HashMap<u32, Vec<Inode>> {
+        let mut by_size = HashMap::<u32, Vec<Inode>>::new();
+        for inode in &self.ending {
+            if let Some(size) = self.open.get(inode).and_then(TailedFile::stated_size) {
+                by_size.entry(size).or_default().push(*inode);
+            }
+        }
+        by_size
     }
 
     /// Compares a file with an archive that states its size. Fails with `WouldBlock` until the sandbox has replied.

@@ -81,6 +81,15 @@ enum Verdict {
     Wait,
 }
 
+/// What has become of the file of a position with which a possible copy is compared.
+enum Original<'a> {
+    Open(&'a TailedFile),
+    /// It is closed, or was itself a copy. Its position cannot be taken over.
+    ClosedOrCopy,
+    /// It is gone or was rewritten.
+    Gone,
+}
+
 /// What has been found out about a file, from which its position is chosen.
 struct Findings {
     head: Head,
@@ -387,22 +396,33 @@ impl OpenFiles {
         // An orphan is a position whose file is gone or was rewritten, so that a copy may take it over.
         let mut orphans: Vec<(Id, &FilePosition)> = Vec::new();
         for (key, other) in others.iter().filter_map(|key| Some((*key, self.positions.current(key)?))) {
-            let holder = self.holder(&key);
-            if let Some(original) = holder.and_then(|holder| self.open.get(&holder)) {
-                if let Some(verdict) = self.compare_open(file, original, other, survey, now) {
-                    return verdict;
+            match self.original_of(&key, other) {
+                Original::Open(original) => {
+                    if let Some(verdict) = self.compare_open(file, original, other, survey, now) {
+                        return verdict;
+                    }
                 }
-            } else if holder.is_none() && !other.is_copy {
-                orphans.push((key, other));
-            } else if other.fits(survey) && other.sent_end == survey.size {
-                // The same content was sent in full. Its file is closed, or was itself a copy.
-                // Until its bytes are durable, the copy is needed in case the original is truncated.
-                let is_needed = other.end < other.sent_end && !self.is_of_container(file);
-                return if is_needed { Verdict::Wait } else { Verdict::Duplicate };
+                Original::ClosedOrCopy => {
+                    let was_sent_in_full = other.fits(survey) && other.sent_end == survey.size;
+                    if was_sent_in_full {
+                        // Until its bytes are durable, the copy is needed in case the original is truncated.
+                        let is_needed = other.end < other.sent_end && !self.is_of_container(file);
+                        return if is_needed { Verdict::Wait } else { Verdict::Duplicate };
+                    }
+                }
+                Original::Gone => orphans.push((key, other)),
             }
         }
 
         compare_orphans(file, keys, orphans, survey, now)
+    }
+
+    fn original_of(&self, key: &Id, position: &FilePosition) -> Original<'_> {
+        match self.holder(key) {
+            Some(holder) => self.open.get(&holder).map_or(Original::ClosedOrCopy, Original::Open),
+            None if position.is_copy => Original::ClosedOrCopy,
+            None => Original::Gone,
+        }
     }
 
     /// Compares a file with one that is being read. Returns `None` if it is not a copy of that file.

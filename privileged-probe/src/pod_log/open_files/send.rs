@@ -133,33 +133,47 @@ impl OpenFiles {
             }
 
             let group = self.groups.get(&file.group).cloned().unwrap_or_default();
-            let end = if self.is_final(file, now) {
-                End::Final
-            } else if self.has_waited(file, now) {
-                End::Quiet
-            } else {
-                End::Open
-            };
-            self.announce_changed_container(inode, sink);
-            self.sent_at = now.mono;
-
-            match self.open.get_mut(&inode).map_or(Ok(Chunk::Nothing), |file| file.read(end)) {
-                Ok(Chunk::Rest(bytes)) if end != End::Final => self.flush(inode, bytes, sink),
-                Ok(Chunk::Lines(bytes) | Chunk::Rest(bytes)) => self.send_chunk(inode, bytes, false, sink),
-                Ok(Chunk::Hole(len)) => *self.dropped.entry("hole").or_default() += len,
-                Ok(Chunk::Nothing) => {}
-                Ok(Chunk::Rewritten) => self.rewritten(inode, sink, now),
-                // The next poll that succeeds schedules the file again.
-                Err(e) if is_hang(&e) => continue,
-                Err(e) if e.kind() == ErrorKind::WouldBlock => _ = self.stalled.insert(inode),
-                Err(e) => self.unreadable(inode, &e, sink, now),
-            }
-            // Schedule this file's next chunk, and the later files that may have waited for it.
-            for inode in group {
-                self.wake(inode);
-            }
+            let end = self.end_of(file, now);
+            self.take_turn(inode, end, &group, sink, now);
         }
         true
+    }
+
+    /// Returns whether a file is final, has been quiet for long enough to end its last line, or may continue that line.
+    fn end_of(&self, file: &TailedFile, now: Now) -> End {
+        if self.is_final(file, now) {
+            End::Final
+        } else if self.has_waited(file, now) {
+            End::Quiet
+        } else {
+            End::Open
+        }
+    }
+
+    /// Reads and sends one chunk of a file, and then schedules the files of its `group`.
+    fn take_turn(&mut self, inode: Inode, end: End, group: &[Inode], sink: &dyn LogSink, now: Now) {
+        self.announce_changed_container(inode, sink);
+        self.sent_at = now.mono;
+        let chunk = match self.open.get_mut(&inode) {
+            Some(file) => file.read(end),
+            None => Ok(Chunk::Nothing),
+        };
+        match chunk {
+            // `Rest` is text without a newline, after which a file that is not final may continue.
+            Ok(Chunk::Rest(bytes)) if end != End::Final => self.flush(inode, bytes, sink),
+            Ok(Chunk::Lines(bytes) | Chunk::Rest(bytes)) => self.send_chunk(inode, bytes, false, sink),
+            Ok(Chunk::Hole(len)) => *self.dropped.entry("hole").or_default() += len,
+            Ok(Chunk::Nothing) => {}
+            Ok(Chunk::Rewritten) => self.rewritten(inode, sink, now),
+            // The next poll that succeeds schedules the file again.
+            Err(e) if is_hang(&e) => return,
+            Err(e) if e.kind() == ErrorKind::WouldBlock => _ = self.stalled.insert(inode),
+            Err(e) => self.unreadable(inode, &e, sink, now),
+        }
+        // Schedule this file's next chunk, and the later files that may have waited for it.
+        for member in group {
+            self.wake(*member);
+        }
     }
 
     /// Whether text waits to be read in a file, or in a later one of its container.
