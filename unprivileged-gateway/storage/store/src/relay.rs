@@ -60,9 +60,10 @@ impl Store {
         let mut rounds = signal_log.committer.rounds();
         let appended = signal_log.log.node_progress(node).appended;
         loop {
-            let synced = signal_log.log.node_progress(node).synced;
-            if synced >= appended || rounds.changed().await.is_err() {
-                return synced;
+            let progress = signal_log.log.node_progress(node);
+            // A failed commit takes back what was appended.
+            if progress.synced >= appended.min(progress.appended) || rounds.changed().await.is_err() {
+                return progress.synced;
             }
         }
     }

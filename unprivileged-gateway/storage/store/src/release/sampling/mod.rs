@@ -100,8 +100,8 @@ fn copy_undecided(copier: &Copier, cursor: &DestinationId) -> Result<(), Box<dyn
     // The reader sees only synced frames.
     let _synced = shard.log.commit(now_ns())?;
     loop {
-        let mut frames = reader.read(BATCH_BYTES)?.frames;
-        if frames.is_empty() {
+        let wal::ReadBatch { mut frames, skipped } = reader.read(BATCH_BYTES)?;
+        if frames.is_empty() && skipped.is_empty() {
             return Ok(());
         }
         let items = frames.iter().map(|frame| u64::from(frame.items)).sum();
