@@ -17,7 +17,11 @@ from rust_source import ROOT, blank, code_of, end_of_group, files, line_of
 
 # The readers of `convert` all write to one `Conversion`, which calls them in turn.
 EXEMPT = {"convert"}
-DIRECTORIES = ["privileged-probe/src/pod_log", "unprivileged-gateway/cluster/peers/src/edge/receive"]
+DIRECTORIES = [
+    "privileged-probe/src/pod_log",
+    "unprivileged-gateway/cluster/peers/src/edge/receive",
+    "unprivileged-gateway/sources/receive/src/probe",
+]
 TEST_ONLY = re.compile(r"#\[cfg\((?:any\()?test\b[^\]]*\][^;{]*[;{]")
 # For each module, the modules that it uses, each with the first place of use.
 Graph = dict[str, dict[str, str]]

@@ -188,7 +188,7 @@ impl OpenFiles {
         }
 
         // The file is new or was rewritten, so the positions of its location describe earlier content. The one under
-        // `keys.content` is not tied to that location, and stays among the positions that the file may be a copy of.
+        // `keys.content` is not tied to that location, so the file may still turn out to be a copy of it.
         for key in own.iter().filter(|key| **key != keys.content) {
             self.retire(*key, None);
         }

@@ -5,7 +5,8 @@
 //! *control* is a trial that repeats a record which was accepted before.
 //!
 //! A *suspect* is an entry that has failed more often than by chance. The *proof* that its records are the cause is
-//! that it keeps failing while other requests are accepted. Each failure costs its group *credit*, which time restores.
+//! that it keeps failing while other requests are accepted. A failure that may be due to the records costs their group
+//! *credit*, which time restores.
 
 use crate::backlog::{Backlog, BacklogKey};
 use crate::budget::Budgets;

@@ -3,8 +3,9 @@
 //! A batch covers the source bytes from the end of the previous batch to a boundary ([`logs::chunk::assemble`]).
 //! Records after the boundary stay in memory, and their source must be kept until they are stored.
 //!
-//! If a file has a parser, a record with too many lines or bytes is stored as several numbered parts. The assembler may
-//! pass on the beginning of such a record before it has the rest, and then marks it as continued.
+//! If a file's source has a parser, or a stage joins its lines, a record with too many lines or bytes is stored as
+//! several numbered parts. The assembler may pass on the beginning of such a record before it has the rest,
+//! and then marks it as continued.
 
 use crate::Tally;
 use crate::lines::{Draft, FileRules};

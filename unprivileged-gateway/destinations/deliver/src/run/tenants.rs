@@ -18,6 +18,8 @@
 //! | less than 2/8 | all | all |
 //! | less than 3/8 | those that hold nothing | those that hold nothing |
 //! | less than 4/8 | those that hold nothing | none |
+//!
+//! Unless the reader is late, all current tenants get new batches up to 4/8.
 
 use super::index::Index;
 use super::tenant::{SLOW_AFTER, Tenant, TenantName};

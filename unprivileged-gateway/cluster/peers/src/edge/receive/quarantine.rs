@@ -73,7 +73,7 @@ struct Appender<'a> {
     epoch: Epoch,
     /// The sequence number that is expected next.
     next: u64,
-    /// Everything below this number is known to be synced.
+    /// Everything below this number is synced here, or was acknowledged before this stream.
     synced: u64,
     unsynced_bytes: usize,
 }
