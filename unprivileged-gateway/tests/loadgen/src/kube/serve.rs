@@ -206,6 +206,10 @@ impl Query {
         let given = |name: &str| query_parameter(uri, name).filter(|value| !value.is_empty());
         let flag = |name: &str| given(name).is_some_and(|value| value == "true" || value == "1");
         let number = |name: &str| given(name).and_then(|value| value.parse::<u64>().ok());
+        // A server without the feature WatchList refuses this too, after which client-go lists the objects.
+        if flag("sendInitialEvents") {
+            return Err(refused(422, "Invalid", "this server does not support sendInitialEvents".to_owned()));
+        }
         let selector =
             Selector::parse(&given("labelSelector").unwrap_or_default(), &given("fieldSelector").unwrap_or_default());
         Ok(Query {
