@@ -131,7 +131,7 @@ fn list_pod_attributes(conversion: &mut Conversion, is_in_chart: bool) {
     if is_in_chart && graph.kubernetes.is_none() {
         let what = "the chart lets the new pods list and watch the pods of all namespaces, which the old configuration \
             did not use";
-        let fix = "set `config.kubernetes` to `null` if they must not";
+        let fix = "if they must not, set `config.kubernetes: null`, and for the collector also `rbac.create: false`";
         conversion.report.add(ItemStatus::Changed, Default::default(), "values", what, fix);
     }
     if !graph.sources.has(SourceKind::Otlp) || graph.kubernetes.is_none() && !is_in_chart {

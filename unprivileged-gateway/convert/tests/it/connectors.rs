@@ -97,3 +97,21 @@ fn both_connectors_of_alloy_reach_their_destination() {
     ];
     check(text, &yaml, &[]);
 }
+
+#[test]
+fn a_processor_of_alloy_that_only_feeds_a_connector_is_converted_or_lost() {
+    let text = format!(
+        "otelcol.receiver.otlp \"o\" {{\ngrpc {{}}\noutput {{ traces = [otelcol.processor.transform.t.input] }}\n}}\n\
+         otelcol.processor.transform \"t\" {{\n\
+         trace_statements {{\ncontext = \"span\"\nstatements = [`set(name, \"hidden\")`]\n}}\n\
+         output {{ traces = [otelcol.connector.spanmetrics.s.input] }}\n}}\n\
+         otelcol.connector.spanmetrics \"s\" {{\noutput {{ metrics = [otelcol.exporter.prometheus.p.input] }}\n}}\n\
+         otelcol.exporter.prometheus \"p\" {{ forward_to = [prometheus.remote_write.m.receiver] }}\n{}",
+        super::meaning::MIMIR
+    );
+    check(&text, &["hidden"], &[]);
+
+    let tempo = "otelcol.exporter.otlp \"e\" {\nclient { endpoint = \"t:4317\" }\n}\n";
+    let bypassed = text.replace("t.input]", "t.input, otelcol.exporter.otlp.e.input]") + tempo;
+    assert!(!check(&bypassed, &[], &["only some"]).contains("hidden"));
+}

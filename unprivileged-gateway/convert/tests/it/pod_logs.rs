@@ -200,7 +200,11 @@ fn static_pods_are_read_only_if_the_old_path_found_them() {
     check(&alloy("file", &by_uid), &[dropped], &[]);
 
     let also_by_hash = format!("{by_uid}{}", path_rule("annotation_kubernetes_io_config_hash", "*$1"));
-    for text in [alloy("file", &also_by_hash), alloy("file", ""), alloy("kubernetes", &by_uid)] {
+    let present = "\"__meta_kubernetes_pod_annotationpresent_kubernetes_io_config_hash\", ";
+    let if_present = path_rule("annotation_kubernetes_io_config_hash", "*$1").replace('[', &format!("[{present}"));
+    let if_present = alloy("file", &(by_uid.clone() + &if_present.replace("(.+/.+)", "true/(.*)")));
+    let of_chart = "config: { clients: [ url: 'http://l/push' ] }".to_owned();
+    for text in [if_present, of_chart, alloy("file", &also_by_hash), alloy("file", ""), alloy("kubernetes", &by_uid)] {
         assert!(!check(&text, &[], &[]).contains(dropped), "{text}");
     }
 }
@@ -215,4 +219,14 @@ fn a_path_that_finds_fewer_or_more_containers_than_its_own_is_reported() {
         let report = super::alloy(&alloy("file", &path_rule("uid", path))).report;
         assert_eq!(report.contains("also matched the files of others"), finds_others, "{report}");
     }
+}
+
+#[test]
+fn metadata_that_the_old_discovery_lacked_is_reported() {
+    let text =
+        alloy("kubernetes", "rule {\nsource_labels = [\"__meta_kubernetes_node_name\"]\ntarget_label = \"n\"\n}");
+    assert_in(&super::alloy(&text).report, &["was empty without"]);
+
+    let attached = text.replace("{ role = \"pod\" }", "{\nrole = \"pod\"\nattach_metadata { node = true }\n}");
+    assert!(!super::alloy(&attached).report.contains("was empty without"));
 }

@@ -221,3 +221,13 @@ fn pod_logs_are_still_read_on_nodes_with_docker() {
     assert_in(&super::alloy(&through_api).report, &["whose runtime is Docker"]);
     assert!(!check(&values(OTLP, "mounts: { dockercontainers: true }", ""), &[], &[]).contains("linkRoots"));
 }
+
+#[test]
+fn a_daemon_set_of_the_collector_had_no_service_and_skipped_its_own_log() {
+    let text = "mode: daemonset\npresets: { logsCollection: { enabled: true } }\n\
+        config: { exporters: { prometheus: { endpoint: '0.0.0.0:9464' } }, \
+        service: { pipelines: { traces: null, metrics: { exporters: [ prometheus ] } } } }";
+    assert!(!check(text, &["hostPorts: true"], &[]).contains("formerService"));
+    check(&format!("{text}\nservice: {{ enabled: true }}"), &["formerService"], &[]);
+    assert_in(&super::alloy(text).report, &["skipped its own log", "metrics on these ports: 9464"]);
+}

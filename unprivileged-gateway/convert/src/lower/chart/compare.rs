@@ -172,11 +172,16 @@ pub(super) fn report(conversion: &mut Conversion, part: SourceSection<'_>, old: 
         conversion.lost(part, part.at, what, "correct `gateway.replicas` and `gateway.autoscaling`");
     }
 
-    let has_read_through_api = !old.privileges.contains(NODE_DIRECTORIES);
-    if has_read_through_api
-        && is_on(&values, "collector/enabled")
-        && block(&values, "collector/config/logs/pods").is_some()
-    {
+    for workload in ["gateway", "collector"] {
+        let Some(offers) = block(&values, &format!("{workload}/config/send/prometheus")) else { continue };
+        let mut ports = Names::new();
+        add_listening_ports(offers, &mut ports);
+        let what = format!("the chart's Service offers the metrics on these ports: {}", listed(&ports));
+        conversion.changed(part, what, "set `auth` below `send.prometheus` if not every pod may read them");
+    }
+
+    let reads_pods = is_on(&values, "collector/enabled") && block(&values, "collector/config/logs/pods").is_some();
+    if reads_pods && list(&values, "collector/probe/linkRoots").is_empty() {
         let what = "on a node whose runtime is Docker, the logs of pods lie in a directory that is not mounted";
         conversion.changed(
             part,

@@ -290,7 +290,9 @@ fn rest(conversion: &mut Conversion, OldValues { whole, alloy, controller }: Old
     }
     // The comparison reports the hosts that are gone.
     whole.body.peek("ingress").inspect(|ingress| ingress.mark_all_used());
-    for part in [alloy, controller, whole] {
+    // These keys of each section are unread if no new workload has inherited the settings of the old pod.
+    let of_controller = ["nodeSelector", "tolerations", "affinity", "podAnnotations", "volumes"];
+    for (part, of_pod) in [(alloy, &["resources"][..]), (controller, &of_controller), (whole, &["serviceAccount"])] {
         let unread: BTreeSet<_> = part.body.unused_settings().into_iter().map(|(path, _)| path).collect();
         for entry in part.body.0.iter().filter(|entry| unread.contains(&entry.name) && !is_unset(&entry.value)) {
             let name = entry.name.as_str();
@@ -298,6 +300,7 @@ fn rest(conversion: &mut Conversion, OldValues { whole, alloy, controller }: Old
             let (status, what, fix) = match () {
                 () if UNNEEDED.contains(&name) => (ItemStatus::NotNeeded, "is replaced by the new chart's own", ""),
                 () if OF_THE_POD.contains(&name) => (ItemStatus::Changed, "is not converted", fix),
+                () if of_pod.contains(&name) => (ItemStatus::Changed, "is not converted, because the pods differ", fix),
                 () if MISPLACED.contains(&name) => {
                     (ItemStatus::Changed, "is not converted, because Alloy's chart ignores it at this place", fix)
                 }

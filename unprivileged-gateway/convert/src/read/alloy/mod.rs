@@ -169,6 +169,14 @@ impl<'a> AlloyConversion<'a> {
         reached.into_iter().filter(|end| destinations::is_destination(&self.graph.components[*end].kind)).collect()
     }
 
+    /// Whether a component's records reach a destination, or a connector that makes metrics of them.
+    fn is_used(&self, at: usize, signal: Signal) -> bool {
+        self.graph.reached(&[at], Some(signal)).into_iter().any(|end| {
+            let kind = &self.graph.components[end].kind;
+            destinations::is_destination(kind) || (signal == Signal::Traces && graph::connector_section(kind).is_some())
+        })
+    }
+
     fn note_clustering(&mut self, part: SourceSection<'a>) -> bool {
         let on = part.below("clustering").and_then(|inner| self.conversion.flag(inner, "enabled")) == Some(true);
         self.clustered = self.clustered.or(on.then_some(part));

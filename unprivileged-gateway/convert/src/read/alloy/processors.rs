@@ -356,7 +356,7 @@ fn processor(alloy: &mut AlloyConversion<'_>, step: usize) {
 fn metadata_targets(alloy: &AlloyConversion<'_>, step: usize) -> metadata::Targets {
     let graph = alloy.graph;
     let mut to = metadata::Targets::new();
-    for signal in graph.arriving(step).filter(|signal| !alloy.ends(step, Some(*signal)).is_empty()) {
+    for signal in graph.arriving(step).filter(|signal| alloy.is_used(step, *signal)) {
         for source in graph.sources().filter(|source| graph.reached(&[*source], Some(signal)).contains(&step)) {
             to.extend(match graph.components[source].kind.as_str() {
                 "loki.source.file" | "loki.source.kubernetes" | "otelcol.receiver.filelog" => Some(metadata::POD_LOGS),

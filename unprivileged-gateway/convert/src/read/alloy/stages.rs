@@ -256,8 +256,7 @@ pub(super) fn in_process(alloy: &mut AlloyConversion<'_>, step: usize) {
     let part = alloy.part(step);
     let kind = alloy.graph.components[step].kind.trim_start_matches("otelcol.processor.");
     let stem = alloy.name(step);
-    let signals: Vec<Signal> =
-        alloy.graph.arriving(step).filter(|signal| !alloy.ends(step, Some(*signal)).is_empty()).collect();
+    let signals: Vec<Signal> = alloy.graph.arriving(step).filter(|signal| alloy.is_used(step, *signal)).collect();
     if part.body.0.iter().all(|entry| entry.name == "output" || entry.name == "error_mode")
         && !kind.ends_with("detection")
     {

@@ -91,6 +91,11 @@ snippets:
     - target_label: __path__
       source_labels: [__meta_kubernetes_pod_uid, __meta_kubernetes_pod_container_name]
       separator: /
+      replacement: /var/log/pods/*$1/*.log
+    - target_label: __path__
+      source_labels: [__meta_kubernetes_pod_annotation_kubernetes_io_config_hash, __meta_kubernetes_pod_container_name]
+      separator: /
+      regex: (.+/.+)
       replacement: /var/log/pods/*$1/*.log";
 /// The keys below `config` that only concern Promtail's own process.
 const PROMTAIL_PROCESS: [&str; 5] = ["logLevel", "logFormat", "serverPort", "positions", "enableTracing"];
@@ -229,6 +234,12 @@ impl Search<'_> {
                     format!("`{}` is not converted", option.name),
                     RENDER,
                 ));
+            }
+            let own_logs = find(values, "presets/logsCollection/includeCollectorLogs");
+            if preset.name == "logsCollection" && own_logs.is_none_or(|option| is_unset(&option.value)) {
+                let what = "the Collector skipped its own log, but those of Bulkhead's pods are collected";
+                let fix = "to skip them, list their directories in `collector.probe.pods.exclude`";
+                notes.push(note(ItemStatus::Changed, preset.at, &id, what, fix));
             }
             let mut with_preset = self.implied(preset.at, &format!("{section}: {{ {component} }}"))?;
             merge(&mut with_preset, body, false);

@@ -71,6 +71,7 @@ pub(super) fn of_collector(at: Position, values: &Body) -> Body {
     let is_daemon_set = find(values, "mode").and_then(text) == Some("daemonset");
     if is_daemon_set {
         put(&mut out, "service/internalTrafficPolicy", at, word("Local"));
+        put(&mut out, "service/enabled", at, Value::Bool(false));
     }
 
     if find(values, "presets/logsCollection/enabled").is_some_and(|it| it.value == Value::Bool(true)) {

@@ -52,11 +52,14 @@ pub(crate) fn for_logs(
     reader: Reader,
 ) {
     let (namespaces, mut all) = discovery(conversion, found);
+    report_unattached(conversion, found, rules);
     let losses = conversion.report.losses_reported;
     let mut own = copied(conversion, rules, reader == Reader::Files);
     if conversion.report.losses_reported == losses {
         if reader == Reader::Files && compare::path_misses_static_pods(conversion, rules) {
             own.insert(0, without_static_pods());
+            let what = "a new rule drops static pods, such as etcd, because the old `__path__` did not find their logs";
+            conversion.changed(part, what, "delete that rule to read them");
         }
         let consumer = if reader == Reader::Api { Consumer::Api(part.id) } else { Consumer::Files };
         compare::rules(conversion, part, consumer, rules, &with_labels_of(reader, part.id, own.clone()));
@@ -87,10 +90,30 @@ pub(crate) fn for_profiles(
     rules: &[SourceSection<'_>],
 ) -> Vec<Yaml> {
     let (namespaces, selected) = discovery(conversion, found);
+    report_unattached(conversion, found, rules);
     // Processes outside of pods have no namespace.
     let regex = namespaces.first().map_or(".+", |test| &test.regex);
     let in_namespaces = relabel::filter(true, &["__meta_kubernetes_namespace"], regex);
     [vec![in_namespaces], selected, copied(conversion, rules, false)].concat()
+}
+
+/// Reports the rules that read metadata of a node or a namespace which the old discovery has not provided.
+fn report_unattached(conversion: &mut Conversion, found: SourceSection<'_>, rules: &[SourceSection<'_>]) {
+    let attached = found.below("attach_metadata");
+    for object in ["node", "namespace"] {
+        if attached.and_then(|attached| conversion.flag(attached, object)) == Some(true) {
+            continue;
+        }
+        let prefix = format!("{META_PREFIX}{object}_");
+        for part in rules {
+            let Some(rule) = Rule::outline(part.body) else { continue };
+            if let Some(name) = rule.sources.iter().find(|name| name.starts_with(&prefix)) {
+                let what =
+                    format!("a rule reads `{name}`, which was empty without `attach_metadata` and now has a value");
+                conversion.changed(*part, what, "check that this is wanted");
+            }
+        }
+    }
 }
 
 /// With `needs_path`, the old program has read only the containers for which the rules wrote a path.

@@ -168,6 +168,8 @@ fn parse(conversion: &mut Conversion, part: SourceSection<'_>, kind: &str, conte
         let what = "logfmt is also read after a syntax error in the line, and of a repeated key the first value counts \
             instead of the last";
         conversion.changed(part, what, "");
+    } else if format == Format::Json {
+        conversion.changed(part, "of a repeated key in JSON, the first value counts instead of the last", "");
     }
     let is_json = format == Format::Json;
     let parser = Some(context.pipeline.parse(format, from.as_ref())?);

@@ -19,8 +19,14 @@ const UID: &str = "0a1b-2c3d";
 const CONTAINER_ID: &str = "4e5f";
 /// A static pod has this hash in two annotations, and in the name of its directory instead of its UID.
 const STATIC_HASH: &str = "0123456789abcdef0123456789abcdef";
-const HASH_LABELS: [&str; 2] =
-    ["pod_annotation_kubernetes_io_config_hash", "pod_annotation_kubernetes_io_config_mirror"];
+const OF_STATIC_POD: [(&str, &str); 6] = [
+    ("pod_annotation_kubernetes_io_config_hash", STATIC_HASH),
+    ("pod_annotation_kubernetes_io_config_mirror", STATIC_HASH),
+    ("pod_annotationpresent_kubernetes_io_config_hash", "true"),
+    ("pod_annotationpresent_kubernetes_io_config_mirror", "true"),
+    ("pod_annotation_kubernetes_io_config_source", "file"),
+    ("pod_annotationpresent_kubernetes_io_config_source", "true"),
+];
 
 /// The meta labels of a container before any rule has added to them, without their prefix.
 const PLAIN: [(&str, &str); 14] = [
@@ -137,7 +143,7 @@ fn insert_all<const N: usize>(labels: &mut LabelSet, without_prefix: [(&str, &st
 }
 
 fn make_static(labels: &mut LabelSet) {
-    insert_all(labels, HASH_LABELS.map(|name| (name, STATIC_HASH)));
+    insert_all(labels, OF_STATIC_POD);
 }
 
 /// Sets the meta labels that the chosen rules read to values that their expressions match.
@@ -169,7 +175,7 @@ fn set(labels: &mut LabelSet, name: &str, example: &str) {
         return;
     }
 
-    if HASH_LABELS.contains(&short) {
+    if OF_STATIC_POD.iter().any(|(name, _)| *name == short) {
         make_static(labels);
     } else {
         labels.insert(name.to_owned(), example.replace(ANY, "x"));
