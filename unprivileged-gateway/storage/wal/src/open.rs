@@ -378,7 +378,8 @@ fn write_with_tail(
 ) -> io::Result<()> {
     for record in tail {
         let header = &record.header;
-        let scan::ScannedRecord { ext, payload, .. } = *record.read()?;
+        // Recovery read this record intact. If it is unreadable now, it is skipped and readers report it as missing.
+        let Some(scan::ScannedRecord { ext, payload, .. }) = record.read() else { continue };
 
         // The frames of a group have consecutive numbers, which those of a torn tail need not have.
         let follows_hole =

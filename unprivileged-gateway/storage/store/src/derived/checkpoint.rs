@@ -280,7 +280,7 @@ impl Derived {
     /// Saves the state, or removes the file if there is none. It blocks.
     pub fn save(&self) {
         let mut saved = self.saved.lock();
-        let result = if self.is_empty() { self.remove_checkpoint(&saved) } else { self.write_checkpoint() };
+        let result = if self.is_empty() { self.remove_checkpoint() } else { self.write_checkpoint() };
 
         match result {
             Ok(new) => {
@@ -298,20 +298,19 @@ impl Derived {
         }
     }
 
-    fn remove_checkpoint(&self, saved: &Saved) -> io::Result<Saved> {
-        let disk = &self.disk;
-        if saved.positions.is_some() {
-            disk.remove(FILE).and_then(|()| disk.sync_dir())?;
-        }
-        self.remove_earlier_file()?;
+    fn remove_checkpoint(&self) -> io::Result<Saved> {
+        // `FILE` goes first, because it is outdated if the other one exists.
+        self.remove_if_present(FILE)?;
+        self.remove_if_present(EARLIER_FILE)?;
         Ok(Saved::default())
     }
 
-    fn remove_earlier_file(&self) -> io::Result<()> {
-        match self.disk.remove(EARLIER_FILE) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            result => result.and_then(|()| self.disk.sync_dir()),
+    fn remove_if_present(&self, name: &str) -> io::Result<()> {
+        if self.disk.contains(name)? {
+            self.disk.remove(name)?;
+            self.disk.sync_dir()?;
         }
+        Ok(())
     }
 
     /// Syncs the frames that a checkpoint includes, so that a crash cannot take them back.
@@ -375,7 +374,7 @@ impl Derived {
 
         file.extend(xxh3_64(&file).to_le_bytes());
         self.disk.replace_file(FILE, &file, Durability::Synced)?;
-        self.remove_earlier_file()?;
+        self.remove_if_present(EARLIER_FILE)?;
         Ok(Saved {
             positions: Some(positions),
             span_positions,

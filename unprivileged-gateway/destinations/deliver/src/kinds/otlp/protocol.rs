@@ -140,5 +140,5 @@ pub(crate) fn retry_info(details: &[u8]) -> Option<Duration> {
     let details = RpcStatus::decode(details).ok()?.details;
     let info = details.iter().find(|any| any.type_url.ends_with("google.rpc.RetryInfo"))?;
     let delay = RetryInfo::decode(&info.value[..]).ok()?.retry_delay?;
-    Some(Duration::new(u64::try_from(delay.seconds).ok()?, (delay.nanos as u32).min(999_999_999)))
+    Some(Duration::new(u64::try_from(delay.seconds).ok()?, u32::try_from(delay.nanos).ok()?.min(999_999_999)))
 }
