@@ -35,7 +35,7 @@ pub struct ReceivedLogs {
     /// The number of records that were added, including those that were dropped.
     records: u32,
     /// The receipt of the last append. If that frame is refused, so is the next one, which preserves their order.
-    last: Option<Receipt>,
+    last_receipt: Option<Receipt>,
 }
 
 impl ReceivedLogs {
@@ -52,7 +52,7 @@ impl ReceivedLogs {
         intake_meta: IntakeMetadata,
     ) -> ReceivedLogs {
         let records = tally.dropped_total();
-        ReceivedLogs { stages, source, intake_meta, frames: VecDeque::new(), tally, records, last: None }
+        ReceivedLogs { stages, source, intake_meta, frames: VecDeque::new(), tally, records, last_receipt: None }
     }
 
     /// Returns the frames and what the stages have done, without storing anything.
@@ -150,28 +150,27 @@ impl ReceivedLogs {
         }
 
         while let Some(frame) = self.frames.front() {
-            let is_last = self.frames.len() == 1;
-            let appended = if is_last {
-                intake.append_processed(frame, self.last, &self.tally)
+            let appended;
+            if self.frames.len() > 1 {
+                appended = intake.append(frame, self.last_receipt)?;
             } else {
-                intake.append(frame, self.last)
-            };
-            if let AppendResult::New(receipt) = appended? {
-                self.last = Some(receipt);
-            }
-            if is_last {
+                // The last frame carries what the stages have measured in all of them.
+                appended = intake.append_processed(frame, self.last_receipt, &self.tally)?;
                 self.tally.measured.clear();
+            }
+            if let AppendResult::New(receipt) = appended {
+                self.last_receipt = Some(receipt);
             }
             self.frames.pop_front();
         }
 
-        // The last frame has carried the measured values. If there was no frame, they are stored alone.
+        // If there was no frame to carry the measured values, they are stored alone.
         let alone = Contribution { measured: [&self.tally.measured, &[]], ..Contribution::default() };
         if let AppendResult::New(receipt) = intake.derived.contribute_alone(alone, None, None, self.source)? {
-            self.last = Some(receipt);
+            self.last_receipt = Some(receipt);
         }
         intake.count_processed(&self.tally.take(), Signal::Logs);
-        Ok(self.last)
+        Ok(self.last_receipt)
     }
 
     /// Resolves when all frames are synced.

@@ -94,25 +94,12 @@ impl Stages {
         let span_stages: Vec<Stage> = trace_stages.filter_map(Stage::without_drops).collect();
         let span_edits = compile_pipeline(&span_stages, &logs, options)?;
 
-        let entries = match config.process.iter().position(|stage| stage.line.is_some()) {
-            Some(at) => {
-                let (before, after) = stages.split_at(at.min(stages.len()));
-                let after = Stages { pipeline: compile_pipeline(after, &logs, options)?, ..Stages::default() };
-                Some(EntryStages { before: compile_pipeline(before, &logs, options)?, after: after.into() })
-            }
-            None => None,
-        };
-
+        let entries = compile_entry_stages(config, &stages, &logs, options)?;
         let journals = compile_journal_pipelines(stages, &logs, options)?;
         let files = FileParsers::new(config, &pipeline, pods)?;
 
-        let relabel = |target: MetadataTarget| {
-            let Some(section) = config.container_rules().find(|it| it.target == target) else { return Ok(None) };
-            let rules = ContainerRelabel::new(section, pods);
-            rules.map(Some).map_err(|error| StagesError::Relabel { path: section.path, error })
-        };
-        let pod_log_rules = relabel(MetadataTarget::PodLogs)?;
-        let cpu_profile_rules = relabel(MetadataTarget::Profiles)?;
+        let pod_log_rules = compile_relabel(config, pods, MetadataTarget::PodLogs)?;
+        let cpu_profile_rules = compile_relabel(config, pods, MetadataTarget::Profiles)?;
         Ok(Arc::new(Stages { journals, pipeline, files, entries, pod_log_rules, cpu_profile_rules, span_edits }))
     }
 
@@ -223,6 +210,30 @@ fn compile_pipeline(
             })
         }
     }
+}
+
+/// Splits the stages at the stage `line`, if there is one.
+fn compile_entry_stages(
+    config: &Config,
+    stages: &[Stage],
+    logs: &config::Logs,
+    options: CompileOptions<'_>,
+) -> Result<Option<EntryStages>, StagesError> {
+    let Some(at) = config.process.iter().position(|stage| stage.line.is_some()) else { return Ok(None) };
+    let (before, after) = stages.split_at(at.min(stages.len()));
+    let after = Stages { pipeline: compile_pipeline(after, logs, options)?, ..Stages::default() };
+    Ok(Some(EntryStages { before: compile_pipeline(before, logs, options)?, after: after.into() }))
+}
+
+/// Compiles the rules that relabel the logs or the profiles of containers, if there are any.
+fn compile_relabel(
+    config: &Config,
+    pods: &PodIndex,
+    target: MetadataTarget,
+) -> Result<Option<ContainerRelabel>, StagesError> {
+    let Some(section) = config.container_rules().find(|it| it.target == target) else { return Ok(None) };
+    let rules = ContainerRelabel::new(section, pods);
+    rules.map(Some).map_err(|error| StagesError::Relabel { path: section.path, error })
 }
 
 /// Compiles a pipeline for each journal that has a parser. The parser runs before `stages`.

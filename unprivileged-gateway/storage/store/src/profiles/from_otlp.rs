@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// An upper bound on the memory used by a decoded message or string header.
 const ENTRY_BYTES: usize = 160;
+const EMPTY_STRING_INDEX: u64 = 0;
 
 #[derive(Debug)]
 pub struct LabelledProfile {
@@ -147,23 +148,7 @@ impl<'a> Converter<'a> {
         self.spend(ENTRY_BYTES + 8 * stack.len() + size_of::<pprof::Label>() * sample.attribute_indices.len())?;
         let location_ids = stack.iter().map(|index| self.location(*index)).collect::<Result<_, _>>()?;
 
-        let mut labels = Vec::new();
-        for index in &sample.attribute_indices {
-            let attribute = entry(&self.dictionary.attribute_table, *index)?;
-            let number =
-                if let Some(AnyValue { value: Some(Value::IntValue(number)) }) = attribute.value { number } else { 0 };
-            let key = self.intern(&label_name(self.text(attribute.key_strindex)?))?;
-            let text = self.intern(self.text_of(&attribute.value)?)?;
-            if text != 0 || number != 0 {
-                labels.push(pprof::Label { key, text, number });
-            }
-        }
-        if sample.link_index != 0
-            && let Ok(span) = entry(&self.dictionary.link_table, sample.link_index)?.span_id[..].try_into()
-        {
-            let text = self.intern(&format!("{:016x}", u64::from_be_bytes(span)))?;
-            labels.push(pprof::Label { key: self.intern("span_id")?, text, number: 0 });
-        }
+        let labels = self.sample_labels(sample)?;
 
         // Without values, each timestamp counts once.
         let value = sample
@@ -174,6 +159,28 @@ impl<'a> Converter<'a> {
             .unwrap_or(sample.timestamps_unix_nano.len() as i64);
         self.out.samples.push(pprof::Sample { location_ids, values: vec![value.saturating_mul(scale)], labels });
         Ok(())
+    }
+
+    /// Converts the attributes and the span id of a sample.
+    fn sample_labels(&mut self, sample: &otlp::Sample) -> Result<Vec<pprof::Label>, Malformed> {
+        let mut labels = Vec::new();
+        for index in &sample.attribute_indices {
+            let attribute = entry(&self.dictionary.attribute_table, *index)?;
+            let number =
+                if let Some(AnyValue { value: Some(Value::IntValue(number)) }) = attribute.value { number } else { 0 };
+            let key = self.intern(&label_name(self.text(attribute.key_strindex)?))?;
+            let text = self.intern(self.text_of(&attribute.value)?)?;
+            if text != EMPTY_STRING_INDEX || number != 0 {
+                labels.push(pprof::Label { key, text, number });
+            }
+        }
+        if sample.link_index != 0
+            && let Ok(span) = entry(&self.dictionary.link_table, sample.link_index)?.span_id[..].try_into()
+        {
+            let text = self.intern(&format!("{:016x}", u64::from_be_bytes(span)))?;
+            labels.push(pprof::Label { key: self.intern("span_id")?, text, number: 0 });
+        }
+        Ok(labels)
     }
 
     fn location(&mut self, index: i32) -> Result<u64, Malformed> {

@@ -47,9 +47,24 @@ const INTERVAL_MAX: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Occurrence {
     First,
-    /// The record that will carry the count.
-    Second,
+    /// The record that will carry the count of its hash.
+    Second {
+        hash: u64,
+    },
     Later,
+}
+
+impl Occurrence {
+    fn is_first(self) -> bool {
+        self == Occurrence::First
+    }
+
+    fn carrier_hash(self) -> Option<u64> {
+        match self {
+            Occurrence::Second { hash } => Some(hash),
+            Occurrence::First | Occurrence::Later => None,
+        }
+    }
 }
 
 /// The records of one window.
@@ -117,7 +132,21 @@ impl Window {
         }
         self.counts.insert(hash, 1);
         self.bytes += record.bytes();
-        Occurrence::Second
+        Occurrence::Second { hash }
+    }
+
+    /// Keeps the second occurrences of a frame, if it has any. Returns `false` if they cannot be extracted.
+    fn keep_carriers(&mut self, whole: &WholeFrame<'_>, occurrences: &[Occurrence]) -> bool {
+        let hashes: Vec<u64> = occurrences.iter().copied().filter_map(Occurrence::carrier_hash).collect();
+        if hashes.is_empty() {
+            return true;
+        }
+
+        let seconds = select_occurrences(whole, occurrences, |occurrence| occurrence.carrier_hash().is_some());
+        let Some(frame) = seconds else { return false };
+        self.bytes += frame.payload.len();
+        self.carriers.push(Arc::new(Carrier { frame, hashes }));
+        true
     }
 }
 
@@ -151,21 +180,21 @@ impl RepeatRules {
     /// Returns the rules of a run that begins at `cursor`, after one that has read up to `read_upto`.
     pub fn followed_by(self, routing: &Routing, cursor: u64, read_upto: u64) -> RepeatRules {
         let new = RepeatRules::of(routing);
-        let mut between: Vec<_> = self.past().collect();
+        let mut past: Vec<_> = self.past().collect();
         if self.current != new.current {
-            between.push((read_upto, self.current));
+            past.push((read_upto, self.current));
         }
-        between.retain(|(upto, _)| cursor < *upto);
-        if new.current.is_none() && between.iter().all(|(_, rules)| rules.is_none()) {
+        past.retain(|(upto, _)| cursor < *upto);
+        if new.current.is_none() && past.iter().all(|(_, rules)| rules.is_none()) {
             return new;
         }
 
         // Older gateways read only `earlier` from the saved progress, so the first change goes there.
-        let earlier = between.first().and_then(|(upto, rules)| Some((*upto, rules.clone()?)));
+        let earlier = past.first().and_then(|(upto, rules)| Some((*upto, rules.clone()?)));
         if earlier.is_some() {
-            between.remove(0);
+            past.remove(0);
         }
-        RepeatRules { earlier, between, ..new }
+        RepeatRules { earlier, between: past, ..new }
     }
 
     /// Yields the earlier rules in order, each with the position at which it was replaced.
@@ -253,17 +282,16 @@ impl Repeats {
         }
     }
 
-    /// Returns whether a record of a frame is a repeat, and the hash that equal records share.
-    /// A record that no rule merges counts as a first occurrence, whose hash is never used.
-    fn note(&self, window: &mut Window, record: &Stored<'_>, frame: &Frame) -> (Occurrence, u64) {
-        let Some(rules) = self.rules_at(frame.seq) else { return (Occurrence::First, 0) };
-        let Some(content) = rules.identity(record) else { return (Occurrence::First, 0) };
+    /// Adds a record of `frame` to the window. One that no rule merges is not added, and counts as a first occurrence.
+    fn note(&self, window: &mut Window, record: &Stored<'_>, frame: &Frame) -> Occurrence {
+        let Some(rules) = self.rules_at(frame.seq) else { return Occurrence::First };
+        let Some(content) = rules.identity(record) else { return Occurrence::First };
 
         let hash = window.hash_with_time(content, record.time_ns(), rules.interval_ns);
         if window.is_empty() {
             window.ends_at = (frame.appended_at + 1).next_multiple_of(rules.interval_ns);
         }
-        (window.add(hash, record), hash)
+        window.add(hash, record)
     }
 
     /// Returns the records of a frame that are no repeats, after the counts of a window that it ends.
@@ -284,10 +312,9 @@ impl Repeats {
         }
         let (frames, surplus) = self.whole.assemble(&frame, lines);
         merged.surplus += surplus;
-        for frame in frames {
-            let rest = self.whole.open(&frame).and_then(|whole| self.without_repeats(&whole, window));
-            let rest = rest.unwrap_or_else(|| frame.clone());
-            merged.repeats += u64::from(frame.items.saturating_sub(rest.items));
+        for assembled in frames {
+            let rest = self.move_repeats_to_window(&assembled, window);
+            merged.repeats += u64::from(assembled.items.saturating_sub(rest.items));
             if rest.items > 0 {
                 merged.frames.push(rest);
             }
@@ -300,24 +327,18 @@ impl Repeats {
         window.carriers.iter().filter_map(|carrier| self.with_counts(carrier, &window.counts, ending)).collect()
     }
 
-    /// Adds the records and the new carriers of a frame to the window, and returns the first occurrences. Returns
-    /// `None` if the frame has no repeats.
-    fn without_repeats(&self, whole: &WholeFrame<'_>, window: &mut Window) -> Option<Frame> {
+    /// Notes the records of a frame in the window, and returns a frame with only the first occurrences. A frame that
+    /// cannot be read or split is returned as it is.
+    fn move_repeats_to_window(&self, frame: &Frame, window: &mut Window) -> Frame {
+        let Some(whole) = self.whole.open(frame) else { return frame.clone() };
         let mut occurrences = Vec::new();
         whole.stored().visit(&mut |record| occurrences.push(self.note(window, record, whole.frame)));
 
-        let seconds = occurrences.iter().filter(|(occurrence, _)| *occurrence == Occurrence::Second);
-        let hashes: Vec<u64> = seconds.map(|(_, hash)| *hash).collect();
-        if !hashes.is_empty() {
-            let frame = select_occurrences(whole, &occurrences, Occurrence::Second)?;
-            window.bytes += frame.payload.len();
-            window.carriers.push(Arc::new(Carrier { frame, hashes }));
+        let are_carriers_kept = window.keep_carriers(&whole, &occurrences);
+        if !are_carriers_kept || occurrences.iter().copied().all(Occurrence::is_first) {
+            return frame.clone();
         }
-
-        if occurrences.iter().all(|(occurrence, _)| *occurrence == Occurrence::First) {
-            return None;
-        }
-        select_occurrences(whole, &occurrences, Occurrence::First)
+        select_occurrences(&whole, &occurrences, Occurrence::is_first).unwrap_or_else(|| frame.clone())
     }
 
     /// Returns a carrier with its counts, in the place of the frame that has ended its window.
@@ -336,12 +357,16 @@ fn is_stop_marker(frame: &Frame) -> bool {
     frame.items == 0 && frame_codec::open(frame).is_ok_and(|it| is_idle_marker(&it) && it.intake_meta.peer == STOP)
 }
 
-/// Returns a frame with only the `wanted` occurrences. `noted` has the result of [`Repeats::note`] for each record.
-fn select_occurrences(whole: &WholeFrame<'_>, noted: &[(Occurrence, u64)], wanted: Occurrence) -> Option<Frame> {
-    let mut occurrences = noted.iter().map(|(occurrence, _)| *occurrence);
+/// Returns a frame with only the wanted occurrences. `noted` has the result of [`Repeats::note`] for each record.
+fn select_occurrences(
+    whole: &WholeFrame<'_>,
+    noted: &[Occurrence],
+    is_wanted: impl Fn(Occurrence) -> bool,
+) -> Option<Frame> {
+    let mut occurrences = noted.iter().copied();
     let part = whole.stored().select(&mut |_| {
         let occurrence = occurrences.next().unwrap_or(Occurrence::First);
-        if occurrence == wanted { Choice::Keep } else { Choice::Drop }
+        if is_wanted(occurrence) { Choice::Keep } else { Choice::Drop }
     });
     Some(whole.with_part(part.ok()?))
 }

@@ -59,6 +59,16 @@ fn list_errors(errors: &[Finding]) -> String {
     texts.join("; ")
 }
 
+/// How a frame of the logs WAL is routed.
+enum LogHandling {
+    /// All of its lines have this target, so the frame stays as it is.
+    Whole(Target),
+    /// Each of its lines is routed separately.
+    ByLine,
+    /// It holds a request instead of the lines of a file.
+    AsRequest,
+}
+
 pub struct Router {
     id: DestinationId,
     pub(super) signal: Signal,
@@ -130,37 +140,19 @@ impl Router {
         recipients: &mut dyn Recipients,
         split: &mut Split,
     ) {
-        let routed = self.try_route(frame, assembler, recipients, split);
-        if routed.is_none() {
-            // The encoder skips this frame, or quarantines it with the reason why it cannot be read.
-            split.add(recipients.redirect(Target::Tenant(self.default_tenant.clone())), frame.clone());
+        if self.signal == Signal::Logs {
+            self.route_logs(frame, assembler, recipients, split);
+            return;
+        }
+        match frame_codec::open(frame) {
+            Ok(decoded) => self.route_request(frame, &decoded, recipients, split),
+            Err(_) => self.leave_to_encoder(frame, recipients, split),
         }
     }
 
-    /// Returns `None` if the frame cannot be read, or has logs that this destination skips.
-    fn try_route(
-        &self,
-        frame: &Frame,
-        assembler: &mut LineAssembler,
-        recipients: &mut dyn Recipients,
-        split: &mut Split,
-    ) -> Option<()> {
-        if self.signal != Signal::Logs {
-            let decoded = frame_codec::open(frame).ok()?;
-            return self.route_request(frame, &decoded, recipients, split);
-        }
-        if frame.is_done(&self.id) {
-            return None;
-        }
-
-        let chunk = Chunk::open(frame)?;
-        // A released frame has its own assembler. Otherwise it could close a line of another frame, which would then be
-        // routed as released too.
-        if recipient::is_released(frame) {
-            self.route_logs(frame, &chunk, &mut assembler.new_empty(), recipients, split)
-        } else {
-            self.route_logs(frame, &chunk, assembler, recipients, split)
-        }
+    /// Gives a frame to the default tenant. The encoder skips it, or quarantines it if it cannot be read.
+    fn leave_to_encoder(&self, frame: &Frame, recipients: &mut dyn Recipients, split: &mut Split) {
+        split.add(recipients.redirect(Target::Tenant(self.default_tenant.clone())), frame.clone());
     }
 
     /// Returns the wanted records of a frame for another gateway, which needs one frame for each sequence number.
@@ -193,71 +185,79 @@ impl Router {
         Some((intake_meta.source_name(FrameKind::LogChunk).into_owned(), labels_of(&self.files, &info)))
     }
 
-    /// Routes a frame of the logs WAL, and the lines of earlier frames that it closes. Returns `None` if the frame
-    /// cannot be read.
+    /// Routes a frame of the logs WAL, and the lines of earlier frames that it closes.
     fn route_logs(
         &self,
         frame: &Frame,
-        chunk: &Chunk<'_>,
         assembler: &mut LineAssembler,
         recipients: &mut dyn Recipients,
         split: &mut Split,
-    ) -> Option<()> {
-        let DecodedFrame { kind, intake_meta, .. } = &chunk.decoded;
-        let common_target = self.common_target(&chunk.decoded);
-
-        let mut lines = LineCollector { router: self, frame, intake_meta, recipients, split, file: None };
-        let mut take = |line: Line<'_>| {
-            lines.add(&line);
-            true
+    ) {
+        if frame.is_done(&self.id) {
+            self.leave_to_encoder(frame, recipients, split);
+            return;
+        }
+        let Some(chunk) = Chunk::open(frame) else {
+            self.leave_to_encoder(frame, recipients, split);
+            return;
         };
-        // A frame that is not split into lines still ends the unfinished lines that have waited too long.
-        if common_target.is_some() || *kind == FrameKind::OtlpLogs {
-            chunk.close_overdue(assembler, &mut take);
-        } else {
-            chunk.walk(assembler, &mut None, &mut take);
-        }
-        lines.finish();
 
-        match common_target {
-            Some(target) => split.add(recipients.redirect(target), frame.clone()),
-            // The collector has added each line to the surplus, and those lines replace the frame's records.
-            None if chunk.has_lines() => split.surplus -= i64::from(frame.items),
-            None => return self.route_request(frame, &chunk.decoded, recipients, split),
+        // A released frame has its own assembler. Otherwise it could close a line of another frame, which would then be
+        // routed as released too.
+        let assembler = if recipient::is_released(frame) { &mut assembler.new_empty() } else { assembler };
+
+        let lines = LineCollector { router: self, frame, chunk: &chunk, recipients, split, file: None };
+        match self.handling_of(&chunk) {
+            LogHandling::ByLine => lines.route_all(assembler),
+            LogHandling::Whole(target) => {
+                lines.route_overdue(assembler);
+                split.add(recipients.redirect(target), frame.clone());
+            }
+            LogHandling::AsRequest => {
+                lines.route_overdue(assembler);
+                self.route_request(frame, &chunk.decoded, recipients, split);
+            }
         }
-        Some(())
+    }
+
+    fn handling_of(&self, chunk: &Chunk<'_>) -> LogHandling {
+        if let Some((source, labels)) = self.file_of(&chunk.decoded.intake_meta)
+            && let Some(target) = self.common_target(&chunk.decoded, &source, &labels)
+        {
+            return LogHandling::Whole(target);
+        }
+        if chunk.has_lines() { LogHandling::ByLine } else { LogHandling::AsRequest }
     }
 
     /// Returns the target of all lines in a frame of a file, if it is known without splitting the frame.
-    fn common_target(&self, decoded: &DecodedFrame) -> Option<Target> {
+    fn common_target(&self, decoded: &DecodedFrame, source: &str, labels: &Pairs) -> Option<Target> {
         let DecodedFrame { kind, intake_meta, raw } = decoded;
         let route = self.route_of(intake_meta);
-        let (source, labels) = self.file_of(intake_meta)?;
-        let fields = FrameFields::of(&source, intake_meta);
-        let file_target = route.of_labels(fields, &labels);
+        let fields = FrameFields::of(source, intake_meta);
+        let file_target = route.of_labels(fields, labels);
 
-        // The bytes of a file must be assembled into lines, unless none of them can be wanted.
-        if *kind != FrameKind::LogRecords {
-            return if route.may_want(fields, &labels) { None } else { Some(Target::Unwanted) };
+        let is_assembled = *kind == FrameKind::LogRecords;
+        if !is_assembled {
+            // The bytes of a file must be assembled into lines, unless none of them can be wanted.
+            return if route.may_want(fields, labels) { None } else { Some(Target::Unwanted) };
         }
         if route.reads_lines() {
             return None;
         }
 
-        let mut record_targets = stored::records(raw).filter_map(|record| route.of_record(fields, &labels, &record));
+        let mut record_targets = stored::records(raw).filter_map(|record| route.of_record(fields, labels, &record));
         if record_targets.all(|target| target == file_target) { Some(file_target) } else { None }
     }
 
-    /// Routes a frame that holds a request or a profile. Returns `None` if it cannot be read.
-    fn route_request(
-        &self,
-        frame: &Frame,
-        decoded: &DecodedFrame,
-        recipients: &mut dyn Recipients,
-        split: &mut Split,
-    ) -> Option<()> {
+    /// Routes a frame that holds a request or a profile.
+    fn route_request(&self, frame: &Frame, decoded: &DecodedFrame, recipients: &mut dyn Recipients, split: &mut Split) {
+        let Some(routed) = self.targets_of_request(decoded, recipients) else {
+            self.leave_to_encoder(frame, recipients, split);
+            return;
+        };
+
         let DecodedFrame { kind, intake_meta, .. } = decoded;
-        match self.targets_of_request(decoded, recipients)? {
+        match routed {
             Routed::Whole(target) => split.add(target, frame.clone()),
             Routed::Parts(parts) => {
                 let mut part_meta = IntakeMetadata { resources: Default::default(), ..intake_meta.clone() };
@@ -271,7 +271,6 @@ impl Router {
                 }
             }
         }
-        Some(())
     }
 
     /// Returns the one target of a request or a profile, or its part for each target. Returns `None` if it cannot be
@@ -342,7 +341,8 @@ pub(super) fn part_of(frame: &Frame, payload: Vec<u8>, items: u32) -> Frame {
 struct LineCollector<'a> {
     router: &'a Router,
     frame: &'a Frame,
-    intake_meta: &'a IntakeMetadata,
+    /// The decoded form of `frame`.
+    chunk: &'a Chunk<'a>,
     recipients: &'a mut dyn Recipients,
     split: &'a mut Split,
     file: Option<FileLines>,
@@ -355,18 +355,69 @@ struct FileLines {
     intake_meta: IntakeMetadata,
     labels: Pairs,
     /// The target of the lines that have none of their own, once there is such a line.
-    target: Option<Target>,
-    /// The payload and the number of records of each target. The payload is empty if it is not wanted.
-    parts: BTreeMap<Target, (Vec<u8>, u32)>,
+    file_target: Option<Target>,
+    parts: BTreeMap<Target, TargetLines>,
 }
 
+/// Those of a file's consecutive lines that have the same target.
+struct TargetLines {
+    /// Whether the recipients need a payload. Otherwise the lines are only counted.
+    is_wanted: bool,
+    payload: Vec<u8>,
+    items: u32,
+}
+
+impl TargetLines {
+    /// Begins the payload with its header if it is needed, and reports that size to `recipients`.
+    fn begin(target: &Target, intake_meta: &IntakeMetadata, recipients: &mut dyn Recipients) -> TargetLines {
+        let is_wanted = recipients.wants(target);
+        let payload = if is_wanted { envelope::header(FrameKind::LogRecords, intake_meta) } else { Vec::new() };
+        recipients.note_copy(payload.len());
+        TargetLines { is_wanted, payload, items: 0 }
+    }
+
+    fn add(&mut self, line: &Line<'_>) {
+        self.items += 1;
+        if self.is_wanted {
+            stored::write(&mut self.payload, &line.record);
+        }
+    }
+}
+
+/// The result with which a callback asks a [`Chunk`] for the next line.
+const KEEP_READING: bool = true;
+
 impl LineCollector<'_> {
+    /// Routes only the unfinished lines of earlier frames that have waited too long.
+    fn route_overdue(mut self, assembler: &mut LineAssembler) {
+        let chunk = self.chunk;
+        chunk.close_overdue(assembler, &mut |line| {
+            self.add(&line);
+            KEEP_READING
+        });
+        self.finish();
+    }
+
+    /// Routes all lines that the frame holds or closes.
+    fn route_all(mut self, assembler: &mut LineAssembler) {
+        let chunk = self.chunk;
+        let mut place_in_frame = None;
+        chunk.walk(assembler, &mut place_in_frame, &mut |line| {
+            self.add(&line);
+            KEEP_READING
+        });
+        self.finish();
+        // `add` has counted each line as surplus, but those lines replace the frame's records.
+        self.split.surplus -= i64::from(self.frame.items);
+    }
+
+    /// Collects a line under its own target, or else under that of its file.
     fn add(&mut self, line: &Line<'_>) {
         if self.file.as_ref().is_some_and(|file| !Arc::ptr_eq(&file.source, &line.source)) {
             self.finish();
         }
-        let FileLines { intake_meta, labels, target: file_target, parts, .. } =
-            self.file.get_or_insert_with(|| FileLines::new(self.router, self.intake_meta, &line.source));
+        let FileLines { intake_meta, labels, file_target, parts, .. } =
+            self.file.get_or_insert_with(|| FileLines::new(self.router, &self.chunk.decoded.intake_meta, &line.source));
 
         let route = self.router.route_of(intake_meta);
         let fields = FrameFields::of(&intake_meta.source, intake_meta);
@@ -376,27 +427,20 @@ impl LineCollector<'_> {
             None => file_target.get_or_insert_with(|| self.recipients.redirect(route.of_labels(fields, labels))),
         };
 
-        let (payload, items) = match parts.get_mut(target) {
-            Some(part) => part,
-            None => {
-                let is_wanted = self.recipients.wants(target);
-                let header = if is_wanted { envelope::header(FrameKind::LogRecords, intake_meta) } else { Vec::new() };
-                self.recipients.note_copy(header.len());
-                parts.entry(target.clone()).or_insert((header, 0))
-            }
-        };
-
-        *items += 1;
-        self.split.surplus += 1;
-        if !payload.is_empty() {
-            stored::write(payload, &line.record);
+        if let Some(part) = parts.get_mut(target) {
+            part.add(line);
+        } else {
+            let mut part = TargetLines::begin(target, intake_meta, self.recipients);
+            part.add(line);
+            parts.insert(target.clone(), part);
         }
+        self.split.surplus += 1;
     }
 
     /// Adds the collected lines of the current file to the result, as one frame for each target.
     fn finish(&mut self) {
         let Some(file) = self.file.take() else { return };
-        for (target, (payload, items)) in file.parts {
+        for (target, TargetLines { payload, items, .. }) in file.parts {
             self.split.add(target, part_of(self.frame, payload, items));
         }
     }
@@ -406,6 +450,6 @@ impl FileLines {
     fn new(router: &Router, closing: &IntakeMetadata, source: &Arc<LogFileInfo>) -> FileLines {
         let intake_meta = metadata_of_lines(closing, source);
         let labels = labels_of(&router.files, source);
-        FileLines { source: source.clone(), intake_meta, labels, target: None, parts: BTreeMap::new() }
+        FileLines { source: source.clone(), intake_meta, labels, file_target: None, parts: BTreeMap::new() }
     }
 }

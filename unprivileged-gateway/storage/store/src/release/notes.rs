@@ -5,6 +5,9 @@
 //! twice. New copies are *unlisted*: the file only says from where on they may be. [`Notes::copies`] later finds them,
 //! and lists their ranges.
 //!
+//! A destination's [`History`] has two lists of versions. Its *selection* is `where` and `hold_back`, which say what is
+//! held back. Its *reductions* are `repeats`, `write_relabel` and `tail_sampling`.
+//!
 //! Invariant: before a copy is appended, the synced file covers its position, by a range or by `unlisted_from`. Only
 //! the copies say what has been released, so a crash at any point neither loses nor repeats a release.
 //!
@@ -24,7 +27,7 @@ use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
-use wal::{DestinationId, DestinationStats, Directory, Disk, Durability, Log, ReadError};
+use wal::{DestinationId, DestinationStats, Directory, Disk, Durability, Log, ReadError, Reader};
 
 const FILE: &str = "releases.json";
 /// Copies with at most this many other frames between them share a range.
@@ -71,23 +74,46 @@ impl WalNotes {
 
             // Frames beyond the cursor may already have been sent under the previous rules.
             let first_unsent = cursor.seq.max(cursor.sent_upto);
-            // The usage API may assume that rules which were never recorded have always applied. A release must not,
-            // because it would repeat records that were sent before those rules existed.
-            let assumed_from = if self.lists_all { first_unsent } else { 0 };
-            let is_releasable = matches!(signal, Signal::Logs | Signal::Traces);
-            let selects_from = if is_releasable { first_unsent } else { assumed_from };
+            let starts = self.starts_of_rules(signal, first_unsent);
 
-            let mut history = known.unwrap_or_else(|| History { since: assumed_from, ..History::default() });
-            // A member that still had the old name may hand frames over.
-            if let Some(name) = former_name
-                && !history.former_names.contains(&name)
-            {
-                history.former_names.push(name);
+            let mut history = known.unwrap_or_else(|| History { since: starts.reductions, ..History::default() });
+            if let Some(name) = former_name {
+                history.add_former_name(name);
             }
-            history.apply(to, selects_from, assumed_from, stored);
+            history.apply(to, starts, stored);
             self.destinations.insert(id.to_string(), history);
         }
     }
+
+    /// New rules apply from `first_unsent` on, unless the file may lack earlier ones. The usage API may then assume
+    /// that they have always applied. A release must not, because it would repeat records that were sent before.
+    fn starts_of_rules(&self, signal: Signal, first_unsent: u64) -> RuleStarts {
+        if self.lists_all {
+            return RuleStarts { selection: first_unsent, reductions: first_unsent };
+        }
+        let is_releasable = matches!(signal, Signal::Logs | Signal::Traces);
+        RuleStarts { selection: if is_releasable { first_unsent } else { 0 }, reductions: 0 }
+    }
+}
+
+/// The sequence numbers from which the new rules of a destination apply.
+struct RuleStarts {
+    selection: u64,
+    reductions: u64,
+}
+
+/// Reads at least up to `end_seq`, or to the end of the WAL, and makes the ranges cover each copy on the way.
+fn list_copies_until(ranges: &mut Vec<Range<u64>>, reader: &mut Reader, end_seq: u64) -> Result<(), ReadError> {
+    while reader.position() < end_seq {
+        let batch = reader.read(BATCH_BYTES)?;
+        if batch.frames.is_empty() && batch.skipped.is_empty() {
+            break;
+        }
+        for copy in batch.frames.iter().filter(|frame| is_copy(frame)) {
+            list_copy(ranges, copy.seq);
+        }
+    }
+    Ok(())
 }
 
 /// Makes the ranges cover the copy `seq`. The last one is extended if it is near enough.
@@ -147,8 +173,15 @@ fn add_version<T: Default + PartialEq>(list: &mut Vec<(u64, T)>, position: u64, 
 }
 
 impl History {
-    /// Records that the selection of a destination applies from one position on, and its other rules from another.
-    fn apply(&mut self, to: DestinationRef<'_>, selects_from: u64, reduces_from: u64, stored: &Range<u64>) {
+    /// The name is kept because a member that still has it may hand frames over.
+    fn add_former_name(&mut self, name: String) {
+        if !self.former_names.contains(&name) {
+            self.former_names.push(name);
+        }
+    }
+
+    /// Adds the current selection and reductions of a destination as new versions, if they have changed.
+    fn apply(&mut self, to: DestinationRef<'_>, starts: RuleStarts, stored: &Range<u64>) {
         let routing = to.routing();
         // A position beyond the end belongs to a WAL that has been removed.
         if self.since > stored.end {
@@ -157,7 +190,7 @@ impl History {
 
         let split = |Selection(from, selector, hold_back)| (from, (selector, hold_back));
         let mut selectors = self.selectors.drain(..).map(split).collect();
-        add_version(&mut selectors, selects_from, (routing.selector, routing.hold_back), stored);
+        add_version(&mut selectors, starts.selection, (routing.selector, routing.hold_back), stored);
         let join = |(from, (selector, hold_back))| Selection(from, selector, hold_back);
         self.selectors = selectors.into_iter().map(join).collect();
 
@@ -168,7 +201,7 @@ impl History {
             samples_traces: to.tail_sampling().is_some(),
             ..AppliedRules::default()
         };
-        add_version(&mut self.reductions, reduces_from, reductions, stored);
+        add_version(&mut self.reductions, starts.reductions, reductions, stored);
     }
 
     /// Merges both lists of versions into one, with the complete rules at each change.
@@ -301,15 +334,7 @@ impl Notes {
 
         let mut reader = log.reader(from);
         let stats = log.stats();
-        while reader.position() < stats.synced_seq {
-            let batch = reader.read(BATCH_BYTES)?;
-            if batch.frames.is_empty() && batch.skipped.is_empty() {
-                break;
-            }
-            for copy in batch.frames.iter().filter(|frame| is_copy(frame)) {
-                list_copy(&mut copies, copy.seq);
-            }
-        }
+        list_copies_until(&mut copies, &mut reader, stats.synced_seq)?;
         limit_ranges(&mut copies, stats.oldest_seq);
 
         let state = &mut *self.state.lock();

@@ -67,11 +67,11 @@ pub struct Copier {
     signal: Signal,
     shard: usize,
     recipient: Recipient,
-    cursor: DestinationId,
+    sampler_cursor: DestinationId,
     /// The destination's `where`.
     route: Option<Route>,
     /// The part of `route` that also applies to released records, because `release_ignores` does not name it.
-    binding: Option<Route>,
+    release_route: Option<Route>,
     files: FileLabels,
     everything: Matcher,
 }
@@ -90,10 +90,10 @@ impl Copier {
             releases: releases.clone(),
             signal: shard.signal,
             shard: shard.shard,
-            cursor: cursor_of(recipient.id()),
+            sampler_cursor: cursor_of(recipient.id()),
             recipient,
             route: routing.route().and_then(compile),
-            binding: routing.release_route().and_then(compile),
+            release_route: routing.release_route().and_then(compile),
             files: files.for_conditions(),
             everything: Matcher::new(&Selection::default()),
         }
@@ -112,7 +112,7 @@ impl Copier {
     }
 
     pub fn cursor(&self) -> &DestinationId {
-        &self.cursor
+        &self.sampler_cursor
     }
 
     /// Classifies a frame. If the destination was renamed, this also updates the frame's done set to the new name.
@@ -123,11 +123,11 @@ impl Copier {
             Signal::Traces => !frame.was_delivered(self.destination()),
             _ => is_released || is_excluded(frame, self.destination()),
         };
-        if bypasses_sampler || is_copy(frame) || is_excluded(frame, &self.cursor) || is_old_history(frame) {
+        if bypasses_sampler || is_copy(frame) || is_excluded(frame, &self.sampler_cursor) || is_old_history(frame) {
             return FrameRole::Foreign;
         }
 
-        let was_passed_by_other_member = frame.is_done(&self.cursor);
+        let was_passed_by_other_member = frame.is_done(&self.sampler_cursor);
         if was_passed_by_other_member {
             return if is_released { FrameRole::Foreign } else { FrameRole::Inherited };
         }
@@ -147,12 +147,12 @@ impl Copier {
     fn extract_lines(&self, frame: &Frame, choose: Chooser<'_>) -> Option<Vec<Extract>> {
         let finder = RecordFinder { matcher: &self.everything, files: &self.files };
         let route = self.route.as_ref()?;
-        let binding = self.binding.as_ref()?;
+        let release_route = self.release_route.as_ref()?;
         let mut assembler = file_lines::assembler(0, OTLP_LINE_BYTES);
         let only_target = 0..1;
         finder.extract(frame, &mut assembler, only_target, &mut |_, line, is_of_chunk| {
             let Some(id) = line.trace_id() else { return false };
-            let is_releasable = !is_of_chunk && !line.is_wanted(route) && line.is_wanted(binding);
+            let is_releasable = !is_of_chunk && !line.is_wanted(route) && line.is_wanted(release_route);
             is_releasable && choose(id, line).is_some()
         })
     }
@@ -162,7 +162,7 @@ impl Copier {
         let intake_meta = &decoded.intake_meta;
         let source = intake_meta.source_name(decoded.kind);
         let route = if intake_meta.released.is_some() {
-            self.binding.as_ref().or(self.route.as_ref())
+            self.release_route.as_ref().or(self.route.as_ref())
         } else {
             self.route.as_ref()
         };
@@ -189,7 +189,7 @@ impl Copier {
     /// Returns the traces whose records an earlier member has sent from an inherited frame, if the frame says so. They
     /// are the sorted low halves of their keys.
     pub fn sent_from(&self, frame: &Frame) -> Option<Vec<u32>> {
-        if !frame.is_done(&self.cursor) {
+        if !frame.is_done(&self.sampler_cursor) {
             return None;
         }
         let sent = frame_codec::open(frame).ok()?.intake_meta.sent;

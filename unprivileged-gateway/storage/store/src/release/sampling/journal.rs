@@ -62,28 +62,30 @@ impl Journal {
             chunk.write(&mut bytes);
         }
 
-        let (mut begun_ms, mut length) = self.end();
-        if self.open.is_some() && now_ms >= begun_ms + FILE_MS {
-            self.open = None;
-        }
         // The file is put back only after a successful sync, so that the append after an error begins a new one.
-        let file = match self.open.take() {
-            Some(file) => file,
-            None => {
-                begun_ms = now_ms.max(begun_ms + 1);
-                length = 0;
-                let file = self.disk.create(&file_name(begun_ms))?;
-                self.files.insert(begun_ms, 0);
-                self.disk.sync_dir()?;
-                file
-            }
-        };
-
+        let file = self.take_or_begin_file(now_ms)?;
+        let (begun_ms, length) = self.end();
         file.write_all_at(&bytes, length)?;
         file.sync_data()?;
         self.files.insert(begun_ms, length + bytes.len() as u64);
         self.open = Some(file);
         Ok(())
+    }
+
+    /// Takes the open file, or begins a new last file if none is open or it has reached the age of [`FILE_MS`].
+    fn take_or_begin_file(&mut self, now_ms: u64) -> io::Result<Arc<dyn DiskFile>> {
+        let (last_begun_ms, _) = self.end();
+        if let Some(file) = self.open.take()
+            && now_ms < last_begun_ms + FILE_MS
+        {
+            return Ok(file);
+        }
+
+        let begun_ms = now_ms.max(last_begun_ms + 1);
+        let file = self.disk.create(&file_name(begun_ms))?;
+        self.files.insert(begun_ms, 0);
+        self.disk.sync_dir()?;
+        Ok(file)
     }
 
     /// Returns the next chunks, which are all of one file, and moves the position behind them.
