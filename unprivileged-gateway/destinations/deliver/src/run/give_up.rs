@@ -4,6 +4,7 @@
 //! Invariant: a tenant is given up only while the destination works for another one.
 //!
 //! Records that are given up or set aside are quarantined. `at_most` and `max_age` drop the frames below the *floor*.
+//! A tenant's *patience* is the time for which it may fail before its records are given up.
 
 use super::DestinationLoop;
 use super::tenant::{SLOW_AFTER, Tenant, TenantName};
@@ -41,21 +42,25 @@ impl DestinationLoop {
         health.was_slow = took >= SLOW_AFTER;
         health.waiting_since = if health.in_flight > 0 { Some(now) } else { None };
 
-        let Some(error) = error else {
-            // No tenant has been accepted for a long time, so the whole destination was down and has now recovered.
+        if let Some(error) = error {
+            health.has_failed = true;
+            error.clone_into(&mut health.last_error);
+            let failing_since = *health.failing_since.get_or_insert(now);
+            self.give_up_if_patience_is_over(name, failing_since, now);
+        } else {
+            // If no tenant has been accepted for a long time, the whole destination was down and has now recovered.
             if health.has_failed && self.outages.accepted_at.is_none_or(|at| now >= at + OUTAGE_FROM) {
                 self.outages.recovered_at = Some(now);
             }
             self.outages.accepted_at = Some(now);
             tenant.note_success(now);
-            return;
-        };
+        }
+    }
 
-        health.has_failed = true;
-        error.clone_into(&mut health.last_error);
-        let since = *health.failing_since.get_or_insert(now);
+    /// Marks the tenant's records that were read so far as given up. [`Self::apply_rules`] then quarantines them.
+    fn give_up_if_patience_is_over(&mut self, name: &TenantName, failing_since: Instant, now: Instant) {
         // The patience begins anew after an outage of the whole destination.
-        let since = since.max(self.outages.recovered_at.unwrap_or(since));
+        let since = failing_since.max(self.outages.recovered_at.unwrap_or(failing_since));
         if self.patience(name).is_some_and(|patience| now >= since + patience)
             && self.tenants.others_work(name)
             && let Some(tenant) = self.tenants.get_mut(name)
@@ -94,7 +99,7 @@ impl DestinationLoop {
         // This position and the floor are 0 until something is given up or dropped.
         if given_up_to > 0 {
             for settled in self.withdraw(name, |engine| engine.withdraw(|push| push.seqs.start < given_up_to)) {
-                self.give_up(name, &settled.request);
+                self.quarantine_given_up(name, &settled.request);
                 self.finish(name, &settled);
             }
         }
@@ -110,7 +115,7 @@ impl DestinationLoop {
         }
     }
 
-    fn give_up(&mut self, name: &TenantName, push: &Push) {
+    fn quarantine_given_up(&mut self, name: &TenantName, push: &Push) {
         let Some(health) = self.tenants.get_mut(name).map(|tenant| &mut tenant.health) else { return };
         health.given_up_bytes += push.body_bytes();
         // One record is kept, with which `disk_share` tests whether the destination accepts the tenant again.

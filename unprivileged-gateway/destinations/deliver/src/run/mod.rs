@@ -50,6 +50,7 @@ use futures_util::{FutureExt, StreamExt};
 use logs::chunk::FileLabels;
 use logs::chunk::join::LineAssembler;
 use model::signal::Signal;
+use read::ReadSchedule;
 use slice::{Position, Slicer};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -337,20 +338,22 @@ impl DestinationLoop {
     fn next_action_at(&mut self, now: Instant) -> Instant {
         let has_work = self.tenants.next_to_encode().is_some();
         let send_at = if self.tenants.has_turn() { Some(self.blocked_until(now).unwrap_or(now)) } else { None };
-        let timers = [send_at, self.next_read_at(now), self.next_reread_at(now), self.tenants.wake_at()];
+        let timers = [send_at, self.poll_read_schedule(now), self.next_reread_at(now), self.tenants.wake_at()];
         if has_work { now } else { timers.into_iter().flatten().fold(self.review_at, Instant::min) }
     }
 
     fn awaited_commit(&mut self, now: Instant) -> AwaitedCommit {
-        let is_read_due = !self.main.is_caught_up || self.main.read_at.is_some_and(|at| at <= now);
-        if is_read_due {
-            return AwaitedCommit::None;
-        }
-        // Once a read is scheduled, only a larger amount of new frames can make it due earlier.
-        if self.main.read_at.is_some() && self.enough_bytes() >= Committer::BATCH_BYTES {
-            AwaitedCommit::FullBatch
-        } else {
-            AwaitedCommit::Any
+        match self.main.schedule {
+            ReadSchedule::Idle => AwaitedCommit::Any,
+            ReadSchedule::LingerUntil(at) if at > now => {
+                // Once a read is scheduled, only a larger amount of new frames can make it due earlier.
+                if self.enough_bytes() >= Committer::BATCH_BYTES {
+                    AwaitedCommit::FullBatch
+                } else {
+                    AwaitedCommit::Any
+                }
+            }
+            ReadSchedule::LingerUntil(_) | ReadSchedule::Continue | ReadSchedule::ContinueAt(_) => AwaitedCommit::None,
         }
     }
 
@@ -361,7 +364,7 @@ impl DestinationLoop {
         let mut idle_lines = self.idle_lines.due(&self.main.position.lines);
         let mut window_ends = self.window_timer.due(&self.main.position.window);
         // Unread frames may still complete the open lines and the window.
-        if !self.main.is_caught_up {
+        if !self.main.schedule.is_caught_up() {
             idle_lines = None;
             window_ends = None;
         }

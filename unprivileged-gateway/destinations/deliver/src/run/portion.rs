@@ -1,7 +1,8 @@
 //! Opens a tenant's portions, encodes them as pushes, and counts their outcomes.
 //!
 //! Encoding is lazy: a portion yields its next round only while the tenant's retry engine has capacity. A tenant that
-//! fails can give its portions back, since their records are still in the WAL.
+//! fails can give its portions back, since their records are still in the WAL. A *round* is the result of one call
+//! of the encoder.
 //!
 //! A *portion* is one tenant's part of one read, and is *open* until all of it is encoded. Its *surplus* is the number
 //! by which its items, which the backend confirms, exceed its records in the WAL.
@@ -10,10 +11,10 @@
 //! may *overtake* those, which then form a *gap*. A stream is *limited* while Loki throttles it. The lines of files are
 //! assembled by the destination's *router*, which splits frames by tenant, or by the encoder if there is no router.
 
-use super::DestinationLoop;
 use super::quarantine::Owner;
 use super::slice::Position;
 use super::tenant::{Amount, Attempts, OpenPortion, Portion, Streams, Tenant, TenantName};
+use super::{DestinationLoop, Setup};
 use crate::push::source_of;
 use crate::transform::{EncodePosition, Part, PushBatch, RecipientFilter, SpecialStreams};
 use logs::chunk::join::LineAssembler;
@@ -150,10 +151,7 @@ impl DestinationLoop {
         while let Some(name) = self.tenants.next_to_encode() {
             let Some(tenant) = self.tenants.get_mut(&name) else { return };
             let Some(mut open) = tenant.open.take() else { return };
-            let filter = RecipientFilter { id: &self.setup.id, signal: self.setup.signal, files: &self.setup.files };
-            let is_isolated = |labels: &str| tenant.engine.is_isolated(source_of(labels));
-            let special = SpecialStreams { tenant: &name, deferred: &open.omitted, is_isolated: &is_isolated };
-            let round = tenant.encoder.borrow_mut().round(filter, &open.frames, &mut open.position, special);
+            let round = encode_round(&self.setup, &name, tenant, &mut open);
             if let Some(round) = round {
                 self.queue(&name, &open, round);
             }
@@ -207,10 +205,11 @@ impl DestinationLoop {
         if self.slicer.router.is_none() {
             // The encoder has assembled the lines, so the read that continues this portion needs the unfinished ones.
             let lines = Rc::new(open.position.into_assembler());
-            let limited = tenant.limited.iter_mut().find(|limited| Some(&limited.streams) == open.only.as_ref());
-            if let Some(behind) = limited.and_then(|limited| limited.behind.as_mut()) {
-                behind.lines = lines;
-            } else if open.only.is_none() {
+            if let Some(streams) = &open.only {
+                if let Some(next_read) = next_read_of_streams(tenant, streams) {
+                    next_read.lines = lines;
+                }
+            } else {
                 self.main.position.lines = lines;
                 self.hold_open_lines(self.main.position.seq - 1);
             }
@@ -271,6 +270,13 @@ impl Portion {
     }
 }
 
+fn encode_round(setup: &Setup, name: &str, tenant: &Tenant, open: &mut OpenPortion) -> Option<PushBatch> {
+    let filter = RecipientFilter { id: &setup.id, signal: setup.signal, files: &setup.files };
+    let is_isolated = |labels: &str| tenant.engine.is_isolated(source_of(labels));
+    let special = SpecialStreams { tenant: name, deferred: &open.omitted, is_isolated: &is_isolated };
+    tenant.encoder.borrow_mut().round(filter, &open.frames, &mut open.position, special)
+}
+
 /// Removes the frames before [`Tenant::restores_upto`], which are not sent, and rebuilds the encoder's state from them.
 fn restore_encoder(tenant: &Tenant, frames: &mut Vec<Frame>) {
     let restored_count = frames.partition_point(|frame| frame.seq < tenant.restores_upto);
@@ -299,6 +305,11 @@ fn omit_limited_streams(tenant: &mut Tenant, start: &Position) -> BTreeSet<Strin
         omitted.extend(limited.streams.iter().cloned());
     }
     omitted
+}
+
+/// Returns the position from which limited streams will be read again, if any of their entries are still omitted.
+fn next_read_of_streams<'a>(tenant: &'a mut Tenant, streams: &Streams) -> Option<&'a mut Position> {
+    tenant.limited.iter_mut().find(|limited| limited.streams == *streams)?.behind.as_mut()
 }
 
 /// Returns the first of a tenant's last portions that can be read again as one range.

@@ -5,6 +5,9 @@
 //!
 //! A tenant is *admitted* if it gets its part at once. The *tracker* expects an outcome for each record of a batch, and
 //! identifies the batch by any of its frames. A line of a file is *open* until the frame with its end has been read.
+//!
+//! A batch of the frames 7 to 9 is added to the tracker with its `end`, 10, and then identified by its `last` frame, 9.
+//! Its *surplus* is the number of records that routing adds: -2 if three pieces are joined into one line.
 
 use super::batch_size::FEW_TENANTS;
 use super::overtaking::RecentPositions;
@@ -33,15 +36,43 @@ const LATE_AFTER: Duration = Duration::from_secs(1);
 const INVALID_TENANT: &str = "invalid_tenant";
 const TOO_MANY_TENANTS: &str = "too_many_tenants";
 
+/// When the main reader reads next.
+#[derive(Clone, Copy)]
+pub(super) enum ReadSchedule {
+    /// Nothing is unread, so the reader waits for a commit.
+    Idle,
+    /// Less than a batch is unread, so the reader waits until this time for more.
+    LingerUntil(Instant),
+    /// A batch or more may be unread, so the reader continues as soon as it can.
+    Continue,
+    /// As `Continue`, but not before this time.
+    ContinueAt(Instant),
+}
+
+impl ReadSchedule {
+    /// Whether less than a batch is unread.
+    pub(super) fn is_caught_up(self) -> bool {
+        matches!(self, ReadSchedule::Idle | ReadSchedule::LingerUntil(_))
+    }
+
+    fn planned_at(self) -> Option<Instant> {
+        match self {
+            ReadSchedule::LingerUntil(at) | ReadSchedule::ContinueAt(at) => Some(at),
+            ReadSchedule::Idle | ReadSchedule::Continue => None,
+        }
+    }
+
+    fn postpone_to(&mut self, at: Instant) {
+        *self = if self.is_caught_up() { ReadSchedule::LingerUntil(at) } else { ReadSchedule::ContinueAt(at) };
+    }
+}
+
 /// The reader that follows the end of the WAL.
 pub(super) struct MainReader {
     reader: wal::Reader,
     pub(super) position: Position,
-    /// Whether the last read has left nothing to read now.
-    pub(super) is_caught_up: bool,
-    /// The time of the next read, if it is planned.
-    pub(super) read_at: Option<Instant>,
-    /// The time since which records have been due to be read.
+    pub(super) schedule: ReadSchedule,
+    /// The time at which a read first became due. A read that catches up clears it.
     due_since: Option<Instant>,
     /// The start of the segment of its position, if the encoders have state.
     segment: u64,
@@ -58,8 +89,7 @@ impl MainReader {
         MainReader {
             reader,
             position,
-            is_caught_up: false,
-            read_at: None,
+            schedule: ReadSchedule::Continue,
             due_since: None,
             segment: 0,
             stateless_from,
@@ -124,7 +154,8 @@ impl Admission<'_> {
 
     /// Decides whether a tenant is admitted, and keeps it from being removed while the batch is distributed.
     fn decide(&mut self, name: TenantName) {
-        let is_admitted = self.try_overtake(&name) && self.tenants.admits(&name, self.is_late);
+        let may_take_batch = if self.roster.fresh_first.is_some() { self.try_overtake(&name) } else { true };
+        let is_admitted = may_take_batch && self.tenants.admits(&name, self.is_late);
         if let Some(tenant) = self.tenants.get_mut(&name) {
             tenant.active_at = telemetry::now();
             tenant.is_being_read = true;
@@ -132,11 +163,8 @@ impl Admission<'_> {
         self.admitted.insert(name, is_admitted);
     }
 
-    /// Applies `fresh_first`, if it is set: lets the batch overtake the tenant's backlog, or returns false.
+    /// Lets the batch overtake the tenant's backlog, or returns false.
     fn try_overtake(&mut self, name: &TenantName) -> bool {
-        if self.roster.fresh_first.is_none() {
-            return true;
-        }
         let Some(tenant) = self.tenants.get_mut(name) else { return false };
         tenant.overtake(self.seq, self.is_fresh, self.may_wait, telemetry::now())
     }
@@ -159,6 +187,8 @@ impl Recipients for Admission<'_> {
         }
     }
 
+    /// Tells the router whether to copy records for `target`. A tenant that needs a copy beyond the [`CopyLimit`] loses
+    /// its admission, and so is left behind.
     fn wants(&mut self, target: &Target) -> bool {
         let Target::Tenant(name) = target else { return *target != Target::Unwanted };
         let Some(is_admitted) = self.admitted.get_mut(name.as_str()) else { return false };
@@ -173,11 +203,16 @@ impl Recipients for Admission<'_> {
     }
 }
 
-/// Whether frame `seq` is no older than `fresh_first`, and the WAL has space for it to wait.
+/// Whether frame `seq` is not known to be older than `fresh_first`, and the WAL has space for it to wait.
 fn may_be_overtaken(setup: &Setup, fresh_first: Option<Duration>, seq: u64) -> bool {
     let age = setup.log.time_at(seq).map(|at| setup.store.telemetry().clock().age_of(at));
+    let is_recent = age.is_none_or(|age| fresh_first.is_some_and(|age_max| age <= age_max));
     // Only the delivery of the oldest frames frees space.
-    age <= fresh_first && !setup.store.is_filling(setup.signal)
+    is_recent && !setup.store.is_filling(setup.signal)
+}
+
+fn is_empty(batch: &ReadBatch) -> bool {
+    batch.frames.is_empty() && batch.skipped.is_empty()
 }
 
 pub(super) fn stored_bytes(frames: &[Frame]) -> usize {
@@ -186,12 +221,12 @@ pub(super) fn stored_bytes(frames: &[Frame]) -> usize {
 
 impl DestinationLoop {
     /// Returns the time at which the main reader can continue without another event, if there is one.
-    pub(super) fn next_read_at(&mut self, now: Instant) -> Option<Instant> {
-        let due_at = match self.main.read_at {
-            Some(at) => at,
-            None if self.main.is_caught_up => return None,
-            None => now,
-        };
+    /// If a read is due, this also starts the timer after which the reader is late.
+    pub(super) fn poll_read_schedule(&mut self, now: Instant) -> Option<Instant> {
+        if matches!(self.main.schedule, ReadSchedule::Idle) {
+            return None;
+        }
+        let due_at = self.main.schedule.planned_at().unwrap_or(now);
         if due_at > now {
             return Some(due_at);
         }
@@ -215,18 +250,18 @@ impl DestinationLoop {
     /// Reads the next batch, if that is due.
     pub(super) fn read_new(&mut self) {
         let now = telemetry::now();
-        if self.next_read_at(now) != Some(now) {
+        if self.poll_read_schedule(now) != Some(now) {
             return;
         }
 
         let bytes = self.batch_size.to_read(self.main.reader.unread_bytes()).min(self.tenants.window_bytes());
         let Some(mut batch) = self.setup.backlog.read(&mut self.main.reader, bytes) else {
-            self.main.read_at = Some(telemetry::now() + READ_RETRY_DELAY);
+            self.main.schedule.postpone_to(telemetry::now() + READ_RETRY_DELAY);
             return;
         };
         self.note_read(&batch.frames);
-        self.main.read_at = None;
-        self.main.is_caught_up = batch.frames.is_empty() && batch.skipped.is_empty();
+        let was_empty = is_empty(&batch);
+        self.main.schedule = if was_empty { ReadSchedule::Idle } else { ReadSchedule::Continue };
 
         if self.main.position.seq < self.slicer.cursor {
             self.restore_state(batch, now);
@@ -236,12 +271,12 @@ impl DestinationLoop {
             }
             self.distribute(batch.frames, now);
             // A small remainder waits for the next batch, like records that arrive from now on.
-            if self.main.reader.unread_bytes().is_some() && !self.main.is_caught_up {
+            if self.main.reader.unread_bytes().is_some() && !was_empty {
                 self.schedule_read();
             }
         }
 
-        if self.main.is_caught_up {
+        if self.main.schedule.is_caught_up() {
             self.main.due_since = None;
         }
     }
@@ -249,7 +284,7 @@ impl DestinationLoop {
     /// Gives the encoders the frames before the cursor, from which they rebuild their state.
     fn restore_state(&mut self, mut batch: ReadBatch, now: Instant) {
         let cursor = self.slicer.cursor;
-        let is_complete = self.main.is_caught_up || self.main.reader.position() >= cursor;
+        let is_complete = is_empty(&batch) || self.main.reader.position() >= cursor;
         batch.frames.retain(|frame| frame.seq < cursor);
         self.distribute(batch.frames, now);
         if is_complete {
@@ -262,10 +297,12 @@ impl DestinationLoop {
     fn skip_gap(&mut self, gap: &Skipped, now: Instant) {
         self.setup.backlog.report_gap(gap);
         // The unreadable frames form a batch of zero bytes, which is finished at once.
-        self.tracker.add(gap.to, gap.items, 0, now);
-        self.tracker.finish(gap.to - 1, Outcome::Damaged, gap.items);
-        self.main.position.seq = gap.to;
-        self.hold_open_lines(gap.to - 1);
+        let end = gap.to;
+        let last = end - 1;
+        self.tracker.add(end, gap.items, 0, now);
+        self.tracker.finish(last, Outcome::Damaged, gap.items);
+        self.main.position.seq = end;
+        self.hold_open_lines(last);
     }
 
     /// Keeps the cursor before the lines that are unfinished after the batch of `frame`.
@@ -282,39 +319,43 @@ impl DestinationLoop {
 
     /// Sets the time at which new records are read: now if they fill a batch, and otherwise after a wait for more.
     pub(super) fn schedule_read(&mut self) {
+        let linger = self.linger();
+        let enough = self.enough_bytes();
+
+        let now = telemetry::now();
+        let linger_until = self.main.schedule.planned_at().unwrap_or(now + linger);
+        self.main.schedule = match self.main.reader.unread_bytes() {
+            Some(0) => ReadSchedule::Idle,
+            Some(bytes) if bytes < enough => ReadSchedule::LingerUntil(linger_until),
+            // `None` means that the reader is so far behind that only the disk could tell the size.
+            Some(_) | None => ReadSchedule::ContinueAt(now),
+        };
+    }
+
+    /// Returns how long new records wait for a fuller batch.
+    fn linger(&mut self) -> Duration {
         // While requests are queued for the backend, more small ones would only queue behind them.
         let has_queue = self.tenants.has_queue();
-        let linger = if self.roster.fresh_first.is_some() && self.tenants.first_omitted().is_some() {
+        if self.roster.fresh_first.is_some() && self.tenants.first_omitted().is_some() {
             LINGER
         } else if has_queue || self.batch_size.last_tenants > FEW_TENANTS {
             LINGER_MAX
         } else {
             LINGER.mul_f64(1.0 + self.batch_size.last_bytes as f64 / LINGER_BYTES as f64).min(LINGER_MAX)
-        };
-        let enough = self.enough_bytes();
-
-        let now = telemetry::now();
-        let main = &mut self.main;
-        // `None` means that the reader is so far behind that only the disk could tell the size.
-        let unread = main.reader.unread_bytes();
-        main.is_caught_up = unread.is_some_and(|bytes| bytes < enough);
-        main.read_at = match unread {
-            Some(0) => None,
-            Some(_) if main.is_caught_up => main.read_at.or(Some(now + linger)),
-            _ => Some(now),
-        };
+        }
     }
 
     /// Gives the frames of a new batch to the tenants that can take them.
     fn distribute(&mut self, frames: Vec<Frame>, now: Instant) {
         let Some(last) = frames.last().map(|frame| frame.seq) else { return };
+        let end = last + 1;
         self.setup.note_activity();
         self.batch_size.note_batch(&frames);
         let counted = frames.iter().filter(|frame| frame.seq >= self.slicer.cursor);
-        self.tracker.add(last + 1, counted.map(|frame| u64::from(frame.items)).sum(), stored_bytes(&frames), now);
+        self.tracker.add(end, counted.map(|frame| u64::from(frame.items)).sum(), stored_bytes(&frames), now);
 
         let start = self.main.position.clone();
-        let (Slice { parts, finished, surplus }, admitted) = self.slice_and_admit(frames, &start, last + 1, now);
+        let (Slice { parts, finished, surplus }, admitted) = self.slice_and_admit(frames, &start, end, now);
         self.tracker.expect(last, surplus);
         for (outcome, records) in finished {
             self.tracker.finish(last, outcome, records);

@@ -168,9 +168,9 @@ impl DestinationLoop {
     fn catch_up_gap(&mut self, name: &TenantName, start: Position) -> Option<()> {
         let gap_end = self.tenants.get(name)?.next_gap()?.end;
         let ReadLimit { bytes, before_seq } = self.limit_read(name, &start, self.batch_size.to_read(None))?;
-        let (upto, _) = self.tracker.extend(start.seq, bytes)?;
-        let (frames, end) = self.read_frames(start.seq..upto.min(before_seq).min(gap_end), bytes)?;
-        let Reread { parts, end, .. } = self.divide_for_one(name, &start, frames, end);
+        let (batch_end, _) = self.tracker.extend(start.seq, bytes)?;
+        let (frames, end_seq) = self.read_frames(start.seq..batch_end.min(before_seq).min(gap_end), bytes)?;
+        let Reread { parts, end, .. } = self.divide_for_one(name, &start, frames, end_seq);
 
         self.tenants.get_mut(name)?.overtaking.as_mut()?.shorten_gap(end.clone());
         self.give(name, parts.into_values().flatten().collect(), start, end);
@@ -180,10 +180,10 @@ impl DestinationLoop {
     fn catch_up_streams(&mut self, name: &TenantName, start: Position, streams: Streams) -> Option<()> {
         let given_upto = self.tenants.get(name)?.given_upto;
         // A size of 0 merges no batches, and only finds the end of this one.
-        let (upto, _) = self.tracker.extend(start.seq, 0)?;
+        let (batch_end, _) = self.tracker.extend(start.seq, 0)?;
         let bytes = SMALL_READ_BYTES.min(self.tenants.window_bytes());
-        let (frames, end) = self.read_frames(start.seq..upto.min(given_upto), bytes)?;
-        let Reread { parts, end, .. } = self.divide_for_one(name, &start, frames, end);
+        let (frames, end_seq) = self.read_frames(start.seq..batch_end.min(given_upto), bytes)?;
+        let Reread { parts, end, .. } = self.divide_for_one(name, &start, frames, end_seq);
 
         let limited = self.tenants.get_mut(name)?.limited.iter_mut().find(|limited| limited.streams == streams)?;
         limited.behind = if end.seq < given_upto { Some(end.clone()) } else { None };
@@ -192,10 +192,10 @@ impl DestinationLoop {
     }
 
     /// Selects one tenant's records from a read that no other tenant shares.
-    fn divide_for_one(&mut self, name: &TenantName, start: &Position, frames: Vec<Frame>, end: u64) -> Reread {
+    fn divide_for_one(&mut self, name: &TenantName, start: &Position, frames: Vec<Frame>, end_seq: u64) -> Reread {
         // Let the reads alternate between the oldest and the newest backlog. The empty range selects no other tenant.
         self.tenants.begin_catch_up(&(0..0));
-        self.divide(name, [(name.clone(), start.seq)].into(), start, frames, end)
+        self.divide(name, [(name.clone(), start.seq)].into(), start, frames, end_seq)
     }
 
     fn divide(
@@ -204,12 +204,12 @@ impl DestinationLoop {
         positions: BTreeMap<TenantName, u64>,
         start: &Position,
         frames: Vec<Frame>,
-        end: u64,
+        end_seq: u64,
     ) -> Reread {
         let copies = CopyLimit::new(&frames, self.tenants.window_bytes());
         let mut sharing = Sharing { chosen: chosen.clone(), positions, copies };
         // The first read has counted the records that no tenant gets.
-        let (slice, end) = self.slicer.slice(frames, start, end, &mut sharing);
+        let (slice, end) = self.slicer.slice(frames, start, end_seq, &mut sharing);
         Reread { parts: slice.parts, positions: sharing.positions, end }
     }
 

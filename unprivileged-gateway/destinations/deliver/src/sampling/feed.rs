@@ -11,6 +11,9 @@
 //!
 //! The *journal* lists the decisions to keep traces, and each node has a position in it. To *rewind* a node is to move
 //! that position back, so that the decisions from there on are relayed to it.
+//!
+//! A *round* is the usual interval between messages to a member. A *follower* is a destination that gets the logs of
+//! the kept traces. In the code, `node` is this sampler's own state, and `peer` is the node that gets a message.
 
 use super::kept::Kept;
 use bytes::Bytes;
@@ -90,6 +93,11 @@ fn message_for(peer: &Peer, node: &mut Node, has_all_kept: bool, is_last: bool, 
     message
 }
 
+/// Returns the time between the messages to a node for which no decisions wait.
+fn interval_ms(peer: &Peer, node: &Node, round_ms: u64, now_ms: u64) -> u64 {
+    if matches!(peer, Peer::Member(_)) { node.round_ms(now_ms) } else { ROUNDS_OF_FOLLOWERS * round_ms }
+}
+
 async fn await_ack(response: Timeout<BoxFuture<'static, Result<Bytes, ExchangeError>>>) -> Result<Ack, ExchangeError> {
     match response.await {
         Ok(Ok(bytes)) => Ack::decode(bytes).map_err(|error| ExchangeError::Failed(error.to_string())),
@@ -120,6 +128,18 @@ fn report_to_node(
 }
 
 impl Progress {
+    fn has_responded(&self) -> bool {
+        self.incarnation != 0
+    }
+
+    fn end_exchange(&mut self, exchanged: &Exchanged, kept: &Kept) {
+        let has_all_decisions = exchanged.result.is_ok() && exchanged.reached == Some(kept.journal.end());
+        let has_no_sampler = matches!(exchanged.result, Err(ExchangeError::NoSampler));
+        self.is_in_flight = false;
+        self.has_last = exchanged.is_last && (has_all_decisions || has_no_sampler);
+        self.has_failed = exchanged.result.is_err();
+    }
+
     /// Rewinds a member or a collector, because a member that has gone may not have sent it all its decisions.
     fn follow_new_view(&mut self, peer: &Peer, kept: &Kept, since_ms: u64, now_ms: u64) {
         if matches!(peer, Peer::Member(_) | Peer::Collector(_)) && self.position.is_some() {
@@ -183,7 +203,7 @@ impl Feed {
         }
         // A member that is cut off keeps its position, so that it gets the decisions of a long partition.
         for (peer, progress) in known {
-            let is_known_member = matches!(peer, Peer::Member(_)) && progress.incarnation != 0;
+            let is_known_member = matches!(peer, Peer::Member(_)) && progress.has_responded();
             if progress.is_in_flight || is_known_member {
                 self.nodes.insert(peer, progress);
             }
@@ -231,13 +251,8 @@ impl Feed {
             message.kept = chunks;
 
             let has_more_decisions = reached.is_some() && !is_at_end;
-            progress.next_ms = if has_more_decisions {
-                now_ms
-            } else if matches!(peer, Peer::Member(_)) {
-                now_ms + node.round_ms(now_ms)
-            } else {
-                now_ms + ROUNDS_OF_FOLLOWERS * self.round_ms
-            };
+            progress.next_ms =
+                if has_more_decisions { now_ms } else { now_ms + interval_ms(peer, node, self.round_ms, now_ms) };
             progress.is_in_flight = true;
 
             let bytes = message.encode_to_vec();
@@ -254,36 +269,38 @@ impl Feed {
 
     /// Handles a result. `cursors` are the positions of the first undecided frames.
     pub(super) fn finish(&mut self, exchanged: Exchanged, node: &mut Node, kept: &Kept, cursors: &[u64], now_ms: u64) {
-        let Exchanged { peer, reached, view, is_last, result } = exchanged;
-        let Some(progress) = self.nodes.get_mut(&peer) else { return };
-        progress.is_in_flight = false;
-        let has_all = result.is_ok() && reached == Some(kept.journal.end());
-        progress.has_last = is_last && (has_all || matches!(result, Err(ExchangeError::NoSampler)));
+        let Some(progress) = self.nodes.get_mut(&exchanged.peer) else { return };
         let was_failing = progress.has_failed;
-        progress.has_failed = result.is_err();
+        progress.end_exchange(&exchanged, kept);
 
-        if let Peer::Member(name) = &peer {
-            report_to_node(node, name, &result, was_failing, cursors, now_ms);
+        let Exchanged { peer, result, is_last, .. } = &exchanged;
+        if let Peer::Member(name) = peer {
+            report_to_node(node, name, result, was_failing, cursors, now_ms);
         } else if matches!(result, Ok(Ack { has_followers: false, .. }) | Err(ExchangeError::NoSampler)) {
             // This collector or edge needs no decisions, so it is only asked now and then whether that has changed.
             let next_ms = now_ms + ROUNDS_OF_OTHERS * self.round_ms;
-            *progress = Progress { next_ms, has_last: is_last, ..Progress::default() };
+            *progress = Progress { next_ms, has_last: *is_last, ..Progress::default() };
             return;
         }
 
-        let Ok(ack) = result else {
-            progress.next_ms = now_ms + self.round_ms;
-            return;
-        };
+        match result {
+            Ok(ack) => self.update_position(&exchanged, ack, kept, now_ms),
+            Err(_) => progress.next_ms = now_ms + self.round_ms,
+        }
+    }
+
+    /// Moves a node's position past the decisions that it has confirmed, or rewinds it if the node has restarted.
+    fn update_position(&mut self, exchanged: &Exchanged, ack: &Ack, kept: &Kept, now_ms: u64) {
+        let Some(progress) = self.nodes.get_mut(&exchanged.peer) else { return };
         let is_new_incarnation = progress.incarnation != ack.incarnation;
         progress.incarnation = ack.incarnation;
-        if is_new_incarnation && !is_last {
+        if is_new_incarnation && !exchanged.is_last {
             // The node is new or has restarted, so it may lack any of the recent decisions.
             progress.rewind(kept, now_ms.saturating_sub(self.late_ms));
             progress.next_ms = now_ms;
-        } else if view == self.view || matches!(peer, Peer::Edge(_)) {
+        } else if exchanged.view == self.view || matches!(exchanged.peer, Peer::Edge(_)) {
             // A change of the view rewinds all nodes but edges, which the response to an older message must not undo.
-            progress.position = reached.or(progress.position);
+            progress.position = exchanged.reached.or(progress.position);
         }
     }
 
@@ -291,12 +308,12 @@ impl Feed {
     pub(super) fn begin_stop(&mut self, listed: &[Peer], kept: &Kept, now_ms: u64) {
         self.in_flight.clear();
         self.set_nodes(listed.to_vec());
-        self.nodes.retain(|peer, it| listed.contains(peer) && (it.incarnation != 0 || matches!(peer, Peer::Member(_))));
+        self.nodes.retain(|peer, it| listed.contains(peer) && (it.has_responded() || matches!(peer, Peer::Member(_))));
         for (peer, progress) in &mut self.nodes {
             progress.is_in_flight = false;
             if matches!(peer, Peer::Member(_)) {
-                let is_known = progress.incarnation != 0 && !progress.has_failed;
-                progress.rewind(kept, now_ms.saturating_sub(if is_known { self.give_up_ms } else { self.late_ms }));
+                let is_reachable = progress.has_responded() && !progress.has_failed;
+                progress.rewind(kept, now_ms.saturating_sub(if is_reachable { self.give_up_ms } else { self.late_ms }));
             }
         }
     }

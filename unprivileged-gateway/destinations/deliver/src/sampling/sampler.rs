@@ -6,6 +6,9 @@
 //! A *round* is a periodic turn that also updates the [`Participants`], the members that take part. A
 //! [`Stream`] *passes* a frame by copying the records of its kept traces for delivery. A trace is *late* if it is kept
 //! after some of its records were passed. A *follower* is a destination that gets the logs of the kept traces.
+//!
+//! The [`Node`] is this member's state machine for the decisions. [`Kept`] remembers the kept traces, also in a
+//! *journal* on disk, and the [`Feed`] sends them to the other nodes.
 
 use super::SamplerSettings;
 use super::feed::{Exchanged, Feed};
@@ -303,9 +306,7 @@ impl Sampler {
         self.kept.receive(std::mem::take(&mut message.kept), clock_offset_ms);
         // A gateway sends an incarnation of 0 to its collectors and edges, which are not members.
         if message.incarnation == 0 {
-            let decided_ms = (now_ms + message.decided_ms).saturating_sub(message.now_ms);
-            let known = self.upstream.get(&message.sender).map_or(0, |gateway| gateway.decided_ms);
-            self.upstream.insert(message.sender, Upstream { heard_ms: now_ms, decided_ms: decided_ms.max(known) });
+            self.note_upstream(message, now_ms);
             return Ack { incarnation: self.incarnation, has_followers, ..Ack::default() };
         }
 
@@ -316,6 +317,13 @@ impl Sampler {
             self.feed.note_message(&message.sender, message.incarnation);
         }
         Ack { has_followers, ..self.node.receive(message, now_ms) }
+    }
+
+    /// Notes up to which time a gateway has decided, converted from its clock to that of this node.
+    fn note_upstream(&mut self, message: Message, now_ms: u64) {
+        let decided_ms = (now_ms + message.decided_ms).saturating_sub(message.now_ms);
+        let known = self.upstream.get(&message.sender).map_or(0, |gateway| gateway.decided_ms);
+        self.upstream.insert(message.sender, Upstream { heard_ms: now_ms, decided_ms: decided_ms.max(known) });
     }
 
     fn finish_exchange(&mut self, exchanged: Exchanged) {

@@ -5,6 +5,8 @@
 //! A frame is *passed* once its traces are decided. The traces that were passed without being kept are remembered in
 //! one filter for each [`Period`], so that their records can be found if they are kept later. An *inherited* frame was
 //! passed by a member that has left the cluster, which may have sent some of its records.
+//!
+//! A frame is *overdue* if it has waited too long for a decision. The sampler then *gives up*, and keeps its traces.
 
 use super::kept::Kept;
 use super::late::Late;
@@ -123,12 +125,8 @@ impl Stream {
     pub(super) fn new(copier: Copier, files: Arc<dyn Disk>, rules: &Rules, now_ms: u64) -> Stream {
         let log = &copier.shard().log;
         let position = log.cursor(copier.cursor()).map_or_else(|| log.stats().next_seq, |cursor| cursor.seq);
-        // Find the oldest frame whose traces may still be kept late.
-        let since_ns = copier.clock().earliest_within((rules.late_ms + rules.give_up_ms()) * 1_000_000);
-        let mut recent = log.segments().into_iter().filter(|segment| segment.sealed_at.is_none_or(|at| at >= since_ns));
-        let oldest = recent.next().map_or(position, |segment| segment.seqs.start.min(position));
-        let load = |name: String| Period::decode(&files.read_file(&name).ok()?);
-        let saved = period_files(&*files, &copier).into_iter().filter_map(|(name, _)| load(name)).collect();
+        let oldest = oldest_late_seq(&copier, rules, position);
+        let saved = period_files(&*files, &copier).into_iter().filter_map(|(name, _)| load(&*files, &name)).collect();
         Stream {
             late: Late::default(),
             passed: Passed::new(saved, oldest..position, now_ms),
@@ -198,21 +196,8 @@ impl Stream {
                 self.read_batch(ledger, step)?;
             }
 
-            let ready = self.waiting.iter().take_while(|(frame, role)| self.can_pass(frame, *role, gate)).count();
-            for _ in 0..ready {
-                let Some((frame, role)) = self.waiting.pop_front() else { break };
-                match self.copy(&frame, role, gate, kept, ledger, now_ms) {
-                    Ok(copies) => step.copies.extend(copies),
-                    Err(error) => {
-                        self.waiting.push_front((frame, role));
-                        return Err(error);
-                    }
-                }
-                step.seq = frame.seq + 1;
-                step.items += u64::from(frame.items);
-            }
-
-            if ready == 0 || !self.waiting.is_empty() {
+            let passed_frames = self.pass_waiting(gate, kept, ledger, step, now_ms)?;
+            if passed_frames == 0 || !self.waiting.is_empty() {
                 return Ok(false);
             }
             // The whole batch was overdue, so the next may be too. End the turn, since `give_up` runs between passes.
@@ -221,6 +206,31 @@ impl Stream {
             }
         }
         Ok(true)
+    }
+
+    /// Passes the waiting frames up to the first that lacks a decision, and returns their number.
+    fn pass_waiting(
+        &mut self,
+        gate: &Gate<'_>,
+        kept: &mut Kept,
+        ledger: &mut SamplingLedger,
+        step: &mut Step,
+        now_ms: u64,
+    ) -> Result<usize, StreamError> {
+        let ready = self.waiting.iter().take_while(|(frame, role)| self.can_pass(frame, *role, gate)).count();
+        for _ in 0..ready {
+            let Some((frame, role)) = self.waiting.pop_front() else { break };
+            match self.copy(&frame, role, gate, kept, ledger, now_ms) {
+                Ok(copies) => step.copies.extend(copies),
+                Err(error) => {
+                    self.waiting.push_front((frame, role));
+                    return Err(error);
+                }
+            }
+            step.seq = frame.seq + 1;
+            step.items += u64::from(frame.items);
+        }
+        Ok(ready)
     }
 
     /// Adds the next frames to the waiting ones, and extends `step` over those that are unreadable.
@@ -357,6 +367,14 @@ impl Stream {
     }
 }
 
+/// Returns the oldest frame whose traces may still be kept late, or `position` if that is earlier.
+fn oldest_late_seq(copier: &Copier, rules: &Rules, position: u64) -> u64 {
+    let log = &copier.shard().log;
+    let since_ns = copier.clock().earliest_within((rules.late_ms + rules.give_up_ms()) * 1_000_000);
+    let mut recent = log.segments().into_iter().filter(|segment| segment.sealed_at.is_none_or(|at| at >= since_ns));
+    recent.next().map_or(position, |segment| segment.seqs.start.min(position))
+}
+
 /// The files of a stream's periods are named after its registration, so that they follow a rename.
 fn file_prefix(copier: &Copier) -> String {
     let log = &copier.shard().log;
@@ -371,6 +389,10 @@ fn period_files(files: &dyn Disk, copier: &Copier) -> Vec<(String, u64)> {
         Some((name, seq))
     };
     files.list().unwrap_or_default().into_iter().filter_map(with_seq).collect()
+}
+
+fn load(files: &dyn Disk, name: &str) -> Option<Period> {
+    Period::decode(&files.read_file(name).ok()?)
 }
 
 /// Without its file, a period is searched for every trace after a restart, so a failure loses nothing.
