@@ -19,15 +19,20 @@ const TEXT_BYTES_MAX: usize = 1 << 20;
 
 /// Returns the text form of an `AnyValue`. If a field occurs twice at any depth, it is first merged as protobuf does.
 pub(crate) fn text_of(any: &[u8]) -> Result<Cow<'_, [u8]>, EditError> {
-    let parsed = match Any::parse(any) {
-        Ok(Any::Text(text)) => return Ok(Cow::Borrowed(text)),
-        Err(EncodeError::DuplicateField) => return render(Any::parse(&merged_value(any)?)?).map(Cow::Owned),
-        parsed => parsed?,
-    };
-    match render(parsed) {
-        Err(EditError::Unreadable(_)) => render(Any::parse(&merged_value(any)?)?).map(Cow::Owned),
-        text => text.map(Cow::Owned),
+    match Any::parse(any) {
+        Ok(Any::Text(text)) => Ok(Cow::Borrowed(text)),
+        Ok(parsed) => match render(parsed) {
+            // A duplicate field within a list or map is found only now.
+            Err(EditError::Unreadable(_)) => render_merged(any).map(Cow::Owned),
+            rendered => rendered.map(Cow::Owned),
+        },
+        Err(EncodeError::DuplicateField) => render_merged(any).map(Cow::Owned),
+        Err(error) => Err(error.into()),
     }
+}
+
+fn render_merged(any: &[u8]) -> Result<Vec<u8>, EditError> {
+    render(Any::parse(&merged_value(any)?)?)
 }
 
 fn render(any: Any<'_>) -> Result<Vec<u8>, EditError> {
@@ -51,7 +56,8 @@ fn with_pair<T>(pair: &[u8], f: impl FnOnce(&[u8], &[u8]) -> Result<T, EditError
             let (name, value) = key_value(&merged)?;
             f(name, value)
         }
-        pair => pair.map_err(EditError::from).and_then(|(name, value)| f(name, value)),
+        Err(error) => Err(error.into()),
+        Ok((name, value)) => f(name, value),
     }
 }
 
@@ -75,18 +81,23 @@ pub(crate) fn get<'a>(message: &'a [u8], list_field: u32, name: &str) -> Result<
             Ok((found, value)) if found == name.as_bytes() => return text_of(value).map(Some),
             Ok(_) => {}
             Err(_) => {
-                // `with_pair` merges duplicate fields into a temporary copy, so the value cannot be borrowed.
-                let found = |found: &[u8], value: &[u8]| {
-                    let value = if found == name.as_bytes() { Some(text_of(value)?.into_owned()) } else { None };
-                    Ok(value)
-                };
-                if let Some(value) = with_pair(pair, found)? {
+                if let Some(value) = merged_text_if_named(pair, name)? {
                     return Ok(Some(Cow::Owned(value)));
                 }
             }
         }
     }
     Ok(None)
+}
+
+/// Reads a `KeyValue` that may have duplicate fields. They are merged in a temporary copy, so the text is owned.
+fn merged_text_if_named(pair: &[u8], name: &str) -> Result<Option<Vec<u8>>, EditError> {
+    with_pair(pair, |found, value| {
+        if found != name.as_bytes() {
+            return Ok(None);
+        }
+        Ok(Some(text_of(value)?.into_owned()))
+    })
 }
 
 /// Calls `f` with the name and text of every attribute.
@@ -114,26 +125,28 @@ type Visitor<'f> = dyn FnMut(&[u8], &[u8]) -> Result<AttributeEdit, EditError> +
 
 /// Calls the visitor with the name and value of each attribute. Returns `None` if nothing changes.
 pub(crate) fn change(message: &[u8], list_field: u32, visit: &mut Visitor<'_>) -> Result<Option<Vec<u8>>, EditError> {
-    edit(message, |found, pair| {
-        if found != list_field {
+    edit(message, |field, pair| {
+        if field != list_field {
             return Ok(FieldEdit::Keep);
         }
         with_pair(pair, |name, value| {
-            let pair = |name: &[u8], value: &[u8]| {
-                let mut pair = Vec::with_capacity(name.len() + value.len() + 12);
-                put_bytes(&mut pair, key_value::KEY, name);
-                put_bytes(&mut pair, key_value::VALUE, value);
-                FieldEdit::Put(pair)
-            };
             Ok(match visit(name, value)? {
                 AttributeEdit::Keep => FieldEdit::Keep,
                 AttributeEdit::Drop => FieldEdit::Drop,
-                AttributeEdit::Value(text) => pair(name, &any_text(&text)),
-                AttributeEdit::Encoded(any) => pair(name, &any),
-                AttributeEdit::Name(new) => pair(new.as_bytes(), value),
+                AttributeEdit::Value(text) => put_pair(name, &any_text(&text)),
+                AttributeEdit::Encoded(any) => put_pair(name, &any),
+                AttributeEdit::Name(new) => put_pair(new.as_bytes(), value),
             })
         })
     })
+}
+
+/// Returns the edit that replaces an attribute. `value` is an encoded `AnyValue`.
+fn put_pair(name: &[u8], value: &[u8]) -> FieldEdit {
+    let mut pair = Vec::with_capacity(name.len() + value.len() + 12);
+    put_bytes(&mut pair, key_value::KEY, name);
+    put_bytes(&mut pair, key_value::VALUE, value);
+    FieldEdit::Put(pair)
 }
 
 /// Removes every attribute whose name `is_removed` matches.
