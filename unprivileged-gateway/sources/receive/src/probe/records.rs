@@ -14,6 +14,9 @@
 //! a record consists of the offsets 90..100 of a source's first file and 0..20 of the successor. It then has the
 //! positions 90..120, and the source *holds* these 30 bytes in two [`FileRange`]s. Once the record is complete, it is
 //! stored in a frame for 0..20, which an empty frame for 90..100 follows.
+//!
+//! There are two timeouts. An open record waits for its next line by its source's [`Source::record_clock`]. A source
+//! whose file is closed waits for a successor by [`OpenRecords::clock`], and is *abandoned* after [`SUCCESSOR_NS`].
 
 use super::files::{ChunkContext, LogFile, Taken};
 use bytes::Bytes;
@@ -155,10 +158,7 @@ impl OpenRecords {
         {
             // The frame with the start of this file also holds the records that began in the earlier one.
             self.held_bytes -= source.held_bytes();
-            // So the open records are discarded, and their bytes get empty frames.
-            let is_resumed = true;
-            source.stream = RecordStream::at(source.stream.position(), is_resumed);
-            source.build_frames(source.stream.position(), None, Vec::new(), &mut self.pending);
+            source.discard_open_records(&mut self.pending);
         }
         self.end(stages, key);
 
@@ -222,6 +222,7 @@ impl OpenRecords {
         let key = &file.join_key;
         let Some(source) = self.sources.get_mut(key) else { return };
         let is_current = source.ranges.back().is_some_and(|current| current.file.key == file.key);
+        // This starts the timeout for a successor, which matters only if the source is not ended below.
         let awaits_successor = source.is_rotated || (is_current && reason != QUIET);
         if awaits_successor {
             source.closed_at = Some(self.clock);
@@ -232,6 +233,7 @@ impl OpenRecords {
         }
 
         match reason {
+            // The records stay open, because the successor may continue them.
             "rotated" if file.has_successors() => self.update_source(stages, key, |source, rules| {
                 source.stream.end_file(rules, source.record_clock);
                 source.is_rotated = true;
@@ -307,16 +309,7 @@ impl OpenRecords {
     /// `held_before` is the number of bytes that the source held before it was changed.
     fn take_completed(&mut self, key: &Arc<str>, rules: &FileRules<'_>, held_before: u64) {
         let Some(source) = self.sources.get_mut(key) else { return };
-        let (end, content) = match source.stream.take() {
-            Some(batch) => {
-                let end = batch.end;
-                let records = batch.records;
-                let tally = batch.tally.clone();
-                let (kind, body) = batch.into_frame();
-                (end, Some(Content { kind, body: body.into(), records, tally }))
-            }
-            None => (source.held_from, None),
-        };
+        let (end, content) = source.take_records();
         source.build_frames(end, content, rules.labels_over(&source.metadata.labels), &mut self.pending);
 
         self.held_bytes = self.held_bytes - held_before + source.held_bytes();
@@ -388,6 +381,23 @@ impl Source {
                 self.ranges.push_back(FileRange { file: file.clone(), offset, len, kept_from: KEEP_NOTHING });
             }
         }
+    }
+
+    /// Forgets the open records, and builds empty frames for their bytes.
+    fn discard_open_records(&mut self, pending: &mut Pending) {
+        let is_resumed = true;
+        self.stream = RecordStream::at(self.stream.position(), is_resumed);
+        self.build_frames(self.stream.position(), None, Vec::new(), pending);
+    }
+
+    /// Takes the complete records out of the stream, and returns the position of their end with them.
+    fn take_records(&mut self) -> (u64, Option<Content>) {
+        let Some(batch) = self.stream.take() else { return (self.held_from, None) };
+        let end = batch.end;
+        let records = batch.records;
+        let tally = batch.tally.clone();
+        let (kind, body) = batch.into_frame();
+        (end, Some(Content { kind, body: body.into(), records, tally }))
     }
 
     /// Builds the frames for the bytes up to the position `end`, and updates what the probe has to keep.

@@ -146,14 +146,26 @@ fn rates(statuses: &VecDeque<Status>) -> ProbeRates {
         return ProbeRates::default();
     }
     let per_s = |from: u64, to: u64| to.saturating_sub(from) as f64 / seconds;
-    let lost = |s: &Status| s.lost.iter().fold(s.stacks_dropped, |sum, c| sum.saturating_add(c.value));
-    let before = |cpu: u32| first.cpus.iter().find(|c| c.cpu == cpu).map_or(0, |c| c.samples);
-    let cpus = last.cpus.iter().map(|c| CpuRate { cpu: c.cpu, per_s: per_s(before(c.cpu), c.samples) });
-    let busy = |s: &Status| s.cpu_ns.saturating_add(s.bpf_ns);
+    let cpus = last
+        .cpus
+        .iter()
+        .map(|latest| CpuRate { cpu: latest.cpu, per_s: per_s(samples_on(first, latest.cpu), latest.samples) });
     ProbeRates {
         cpus: cpus.collect(),
         lost_per_s: per_s(lost(first), lost(last)),
         log_bytes_per_s: per_s(first.log.read, last.log.read),
-        probe_cpu_percent: per_s(busy(first), busy(last)) / 1e9 * 100.0,
+        probe_cpu_percent: per_s(busy_ns(first), busy_ns(last)) / 1e9 * 100.0,
     }
+}
+
+fn samples_on(status: &Status, cpu: u32) -> u64 {
+    status.cpus.iter().find(|counts| counts.cpu == cpu).map_or(0, |counts| counts.samples)
+}
+
+fn lost(status: &Status) -> u64 {
+    status.lost.iter().fold(status.stacks_dropped, |sum, counter| sum.saturating_add(counter.value))
+}
+
+fn busy_ns(status: &Status) -> u64 {
+    status.cpu_ns.saturating_add(status.bpf_ns)
 }

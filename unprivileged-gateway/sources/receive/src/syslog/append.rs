@@ -69,7 +69,8 @@ impl Appender {
             self.collector.set_wal_room(room);
             // While the WAL is short of room or a record is open, this loop keeps checking it.
             let may_idle = room == Room::Ample && joining.iter().all(Joining::is_empty);
-            let is_last = reading_ended.run_until_cancelled(self.gather(may_idle)).await.is_none();
+            let gathered = reading_ended.run_until_cancelled(self.gather(may_idle)).await;
+            let is_last = gathered.is_none();
 
             let mut batch = self.collector.take_batch();
             for open in &mut joining {
@@ -102,9 +103,9 @@ impl Appender {
     /// Moves the messages that are to be joined out of a batch. `joining` is indexed by [`Transport`].
     fn move_to_joining(&self, batch: &mut Batch, joining: &mut [Joining; 2]) {
         let intake_meta = IntakeMetadata { source: self.source.clone(), ..IntakeMetadata::default() };
-        let rules = ReceivedLogs::new(&self.intake, SOURCE, intake_meta);
+        let logs = ReceivedLogs::new(&self.intake, SOURCE, intake_meta);
         batch.groups.retain(|group| {
-            let Some(multiline) = rules.multiline(&group.labels) else { return true };
+            let Some(multiline) = logs.multiline(&group.labels) else { return true };
             joining[group.transport as usize].add(group, &multiline);
             false
         });
@@ -113,8 +114,11 @@ impl Appender {
     /// Rates how full the WAL is. The reserve begins where other listeners refuse requests, and ends where scrapes are
     /// skipped too.
     fn wal_room(&self) -> Room {
-        match self.intake.store().space().pressure(Signal::Logs.name()).fraction {
-            _ if !self.intake.serves(Signal::Logs) => Room::None,
+        let fill_level = self.intake.store().space().pressure(Signal::Logs.name()).fraction;
+        if !self.intake.serves(Signal::Logs) {
+            return Room::None;
+        }
+        match fill_level {
             ..PUSH_REFUSED_FROM => Room::Ample,
             ..SCRAPE_SKIPPED_FROM => Room::Reserve,
             _ => Room::None,

@@ -75,8 +75,13 @@ impl Framer {
     pub(super) fn push(&mut self, bytes: &[u8], mut take: impl FnMut(&[u8], bool)) {
         let mut joined = std::mem::take(&mut self.unfinished);
         let unread = self.complete_unfinished(&mut joined, bytes, &mut take);
-        let rest = if joined.is_empty() { self.split(unread, &mut take) } else { &joined };
-        self.unfinished = rest.to_vec();
+        if joined.is_empty() {
+            let rest = self.split(unread, &mut take);
+            self.unfinished = rest.to_vec();
+        } else {
+            // The copy has no spare capacity.
+            self.unfinished = joined.clone();
+        }
     }
 
     /// Extends the unfinished message in `joined` from `bytes` until it can be passed on. Then `joined` is emptied, and
@@ -193,23 +198,41 @@ impl Framer {
             end = end.max(examined);
         }
         while bytes[end] == b'\n' {
-            let rest = &bytes[end + 1..];
-            // A priority begins the next message.
-            if let [b'<', b'0'..=b'9', ..] = rest {
-                break;
-            }
-            let window = &rest[..rest.len().min(self.max_message - end)];
-            match memchr::memchr2(b'\n', 0, window) {
-                Some(len) if !begins_message(&rest[..len]) => end += 1 + len,
-                // The next line is incomplete, and may still turn out to belong to this message.
-                None if window.len() == rest.len() && !begins_with_length(rest) => {
+            match judge_next_line(&bytes[end + 1..], self.max_message - end) {
+                NextLine::Continues { len } => end += 1 + len,
+                NextLine::Separate => break,
+                NextLine::Undecided => {
                     self.whole_end = Some(end);
                     return None;
                 }
-                _ => break,
             }
         }
         Some(end)
+    }
+}
+
+/// How a line relates to the whole message before it.
+enum NextLine {
+    /// It belongs to the message. `len` excludes its delimiter.
+    Continues { len: usize },
+    /// It begins another message, or does not fit.
+    Separate,
+    /// It is incomplete, and may still turn out to belong to the message.
+    Undecided,
+}
+
+/// Judges the line at the start of `bytes`. `room` is the number of bytes by which the message may still grow.
+#[inline]
+fn judge_next_line(bytes: &[u8], room: usize) -> NextLine {
+    // A priority begins the next message.
+    if let [b'<', b'0'..=b'9', ..] = bytes {
+        return NextLine::Separate;
+    }
+    match memchr::memchr2(b'\n', 0, &bytes[..bytes.len().min(room)]) {
+        Some(len) if begins_message(&bytes[..len]) => NextLine::Separate,
+        Some(len) => NextLine::Continues { len },
+        None if bytes.len() > room || begins_with_length(bytes) => NextLine::Separate,
+        None => NextLine::Undecided,
     }
 }
 

@@ -38,20 +38,12 @@ pub(super) async fn open(
     balancers: &[IpNet],
     connection: &mut Connection,
 ) -> bool {
-    let peer = connection.admitted.peer.to_canonical();
     // Without any bytes, a TLS handshake has timed out. A plain connection is still served, which closes it in order.
     let Some(mut start) = first_bytes(socket, has_tls, connection).await else { return !has_tls };
     if matches!(start, Start::Version1 | Start::Version2) {
-        let Ok(Some(header)) = timeout(HANDSHAKE, read_header(socket, start)).await else {
-            let problem = "closing a connection whose PROXY header is invalid; check the load balancer";
-            connection.admitted.notices().warn(peer, problem);
+        let is_valid = apply_header(socket, start, balancers, connection).await;
+        if !is_valid {
             return false;
-        };
-        if balancers.iter().any(|network| network.contains(&peer)) {
-            connection.sender = header.sender.unwrap_or(peer);
-        } else {
-            let problem = "ignoring a PROXY header; if the sender is a load balancer, add it to `proxy_protocol_from`";
-            connection.admitted.notices().warn(peer, problem);
         }
         let Some(next) = first_bytes(socket, has_tls, connection).await else { return !has_tls };
         start = next;
@@ -62,6 +54,23 @@ pub(super) async fn open(
         connection.admitted.notices().warn(connection.sender, problem);
     }
     !is_refused
+}
+
+/// Consumes a PROXY header, and uses its address if the peer is a load balancer. Returns whether it is valid.
+async fn apply_header(socket: &mut TcpStream, start: Start, balancers: &[IpNet], connection: &mut Connection) -> bool {
+    let peer = connection.admitted.peer.to_canonical();
+    let Ok(Some(header)) = timeout(HANDSHAKE, read_header(socket, start)).await else {
+        let problem = "closing a connection whose PROXY header is invalid; check the load balancer";
+        connection.admitted.notices().warn(peer, problem);
+        return false;
+    };
+    if balancers.iter().any(|network| network.contains(&peer)) {
+        connection.sender = header.sender.unwrap_or(peer);
+    } else {
+        let problem = "ignoring a PROXY header; if the sender is a load balancer, add it to `proxy_protocol_from`";
+        connection.admitted.notices().warn(peer, problem);
+    }
+    true
 }
 
 /// Waits for the next bytes, without consuming them. A plain connection may be idle for as long as it may stay open.

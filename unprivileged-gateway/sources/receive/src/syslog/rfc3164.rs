@@ -95,29 +95,35 @@ pub(super) fn parse(header: &str) -> Message<'_> {
     let after_time = read_time(start, &mut message).or_else(|| read_cisco_prefix(start, &mut message));
     let rest = after_time.map_or(start, |rest| rest.strip_prefix(':').unwrap_or(rest).trim_ascii_start());
 
-    let is_of_library = is_library_time(message.time_text);
+    let place = match after_time {
+        None => Place::Start,
+        Some(_) if is_library_time(message.time_text) => Place::AfterLibraryTime,
+        Some(_) => Place::AfterDeviceTime,
+    };
+
     // A comma in the time, or a level after it, shows a library's own format, which has neither host nor tag.
-    if is_of_library && (message.time_text.contains(',') || has_early_level(rest)) {
+    if place == Place::AfterLibraryTime && (message.time_text.contains(',') || has_early_level(rest)) {
         return Message { text: start, ..message };
     }
 
-    let place = match after_time {
-        None => Place::Start,
-        Some(_) if is_of_library => Place::AfterLibraryTime,
-        Some(_) => Place::AfterDeviceTime,
-    };
     let after_host = read_hostname(rest, place, &mut message);
     read_tag(after_host, &mut message);
 
-    if message.hostname.is_empty() && message.app_name.is_empty() {
-        // The indentation shows that a line continues a stack trace.
-        let is_indented = place == Place::Start && (header.starts_with('\t') || header.starts_with("  "));
-        if is_of_library || is_indented {
-            message.text = header;
-        }
+    if message.hostname.is_empty() && message.app_name.is_empty() && is_all_text(header, place) {
+        message.text = header;
     }
     message.msg_id = mnemonic(message.text).unwrap_or_default();
     message
+}
+
+/// Whether a message without host and tag keeps all of `header` as its text.
+fn is_all_text(header: &str, place: Place) -> bool {
+    match place {
+        // The indentation shows that a line continues a stack trace.
+        Place::Start => header.starts_with('\t') || header.starts_with("  "),
+        Place::AfterLibraryTime => true,
+        Place::AfterDeviceTime => false,
+    }
 }
 
 /// Whether a time begins like `2026-03-01 10:00`, as logging libraries write it. Devices write the name of the month,
@@ -248,15 +254,10 @@ fn read_cisco_prefix<'a>(text: &'a str, message: &mut Message<'a>) -> Option<&'a
     let mut fields = CiscoFields::default();
     for _ in 0..CISCO_FIELDS_MAX {
         let (word, after) = rest.split_once(' ')?;
-        // IOS XR writes the host without a colon, and then the place of the card: `r1 RP/0/RSP0/CPU0:TIME`.
-        if after_card(after).is_some() && after_card(rest).is_none() && is_hostname(word) {
-            fields.hostname = word;
-            rest = after;
-        }
-        if let Some(time) = after_card(rest) {
-            let after_time = read_time(time, message)?;
+        if let Some(IosXrPrefix { hostname, from_time }) = split_ios_xr(rest, word, after) {
+            let after_time = read_time(from_time, message)?;
             message.sequence = fields.sequence;
-            message.hostname = fields.hostname;
+            message.hostname = hostname.unwrap_or(fields.hostname);
             return Some(after_time);
         }
 
@@ -273,6 +274,22 @@ fn read_cisco_prefix<'a>(text: &'a str, message: &mut Message<'a>) -> Option<&'a
         }
     }
     None
+}
+
+struct IosXrPrefix<'a> {
+    hostname: Option<&'a str>,
+    /// The rest of the message, which should begin with the time.
+    from_time: &'a str,
+}
+
+/// IOS XR writes an optional host without a colon, and then the place of the card: `r1 RP/0/RSP0/CPU0:TIME`.
+/// `first_word` and `after_word` are the parts of `text` around its first space.
+fn split_ios_xr<'a>(text: &'a str, first_word: &'a str, after_word: &'a str) -> Option<IosXrPrefix<'a>> {
+    if let Some(from_time) = after_card(text) {
+        return Some(IosXrPrefix { hostname: None, from_time });
+    }
+    let from_time = after_card(after_word)?;
+    if is_hostname(first_word) { Some(IosXrPrefix { hostname: Some(first_word), from_time }) } else { None }
 }
 
 /// Returns what follows a place such as `RP/0/RSP0/CPU0:`.

@@ -89,8 +89,9 @@ impl Service for SyslogService {
         };
         // The reason for closing decides how much room the last reads wait for, and how long they may take.
         let (needed, limit) = tokio::select! {
-            // The connection has ended, so there is no need to wait for room.
+            // The connection has ended, so the last read goes ahead even if the WAL has no room.
             () = reader.read_to_end(Room::Ample, Phase::Open) => (Room::None, SILENCE),
+            // A stop may be a reload that replaces the listener, so it gets the longer limit.
             () = connection.stopped() => (Room::Reserve, REPLACED_DRAIN),
             // Only a connection above `max_connections` has a maximum age.
             () = connection.aged() => (Room::Ample, DRAIN),
@@ -200,15 +201,20 @@ impl<S: Stream> Reader<'_, S> {
         let Reader { service, sender, framer, permit, .. } = self;
         service.recent_bytes.fetch_add(bytes.len(), Ordering::Relaxed);
         let now = now_ns();
-        service
-            .collector
-            .add(|encoder| framer.push(bytes, |message, is_cut| encoder.add(message, is_cut, sender, now)));
+        service.collector.add(|encoder| {
+            framer.push(bytes, |message, is_cut| encoder.add(message, is_cut, sender, now));
+        });
+
         let unfinished = framer.unfinished_bytes();
         // Make the permit match what the framer holds. Those bytes are already read, so the charge cannot wait.
-        match (unfinished as u64).checked_sub(permit.bytes()) {
-            Some(more @ 1..) => permit.force_charge(more),
-            _ => permit.shrink_to(unfinished as u64),
+        let held = unfinished as u64;
+        let charged = permit.bytes();
+        if held > charged {
+            permit.force_charge(held - charged);
+        } else {
+            permit.shrink_to(held);
         }
+
         let began_in_this_read = unfinished <= bytes.len();
         if began_in_this_read || framer.holds_whole_message() {
             self.unfinished_since = Instant::now();
