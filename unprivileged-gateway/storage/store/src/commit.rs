@@ -5,6 +5,10 @@
 //! one sync. Records for which no sender waits, such as scraped samples and lines of files, wait for another commit
 //! until their [`Schedule::deadline`], and so do cursors for a limited time. This thread also reopens a closed intake.
 //!
+//! The frames of one commit are a *group*, and a frame is *urgent* if a sender waits for its sync. The window grows to
+//! its *widest* while small requests keep arriving, and the load is *steady* once it has stayed so for several commits.
+//! The thread *rests*, which means that it wakes less often, while the whole gateway is idle.
+//!
 //! Under a steady load, the receiving threads start each commit ([`crate::read_pause`]). A full group waits for up to
 //! the maximum window while delivery is about to fall behind ([`Log::is_outrunning`]).
 //!
@@ -339,21 +343,21 @@ impl Worker {
         let had_frames = self.log.pending().frames > 0;
         let was_writable = self.log.is_writable();
         let result = self.log.commit(now_ns());
-        let mut has_written = false;
-        if let Ok(synced) = &result
-            && synced.wrote()
-        {
-            self.count_synced_bytes(synced.bytes());
-            has_written = true;
-        }
+        let has_written = result.as_ref().is_ok_and(wal::Synced::wrote);
 
         match result {
-            Ok(synced) if had_frames => {
-                let seconds = started.elapsed().as_secs_f64();
-                self.telemetry.committed(self.name, seconds);
-                self.trace(seconds, Some(&synced));
+            Ok(synced) => {
+                if has_written {
+                    self.count_synced_bytes(synced.bytes());
+                }
+                if had_frames {
+                    let seconds = started.elapsed().as_secs_f64();
+                    self.telemetry.committed(self.name, seconds);
+                    self.trace(seconds, Some(&synced));
+                } else {
+                    self.log.release_memory();
+                }
             }
-            Ok(_) => self.log.release_memory(),
             // `Reopen::attempt` logs why the WAL is still closed.
             Err(_) if !was_writable => {}
             Err(e) => {
@@ -410,9 +414,11 @@ impl Worker {
     fn wait_for_first_frame(&self, stop: &mut MutexGuard<'_, bool>, window: &CommitWindow) {
         let is_resting = self.schedule.is_idle() && self.log.is_writable() && !self.log.pending().cursors;
         let mut idle_until = Instant::now() + if is_resting { RESTING_COMMIT } else { IDLE_COMMIT };
-        // At the widest window more requests are expected, and the first need not wake this thread.
+        // At the widest window more requests are expected, and the first need not wake this thread. So the group
+        // counts as urgent in advance, and the wait below is skipped.
         self.shared.urgent.fetch_or(window.is_widest(), SeqCst);
         while !**stop && !window.is_widest() && self.log.pending().frames == 0 {
+            // Any activity ends a rest.
             if self.shared.urgent.load(SeqCst) || !self.schedule.is_idle() {
                 idle_until = idle_until.min(Instant::now() + IDLE_COMMIT);
             }
@@ -441,11 +447,11 @@ impl Worker {
             let pending = self.log.pending();
             let now = Instant::now();
             let due = if pending.bytes >= FULL_GROUP_BYTES {
-                let may_wait = pending.bytes < WAITING_GROUP_BYTES_MAX && self.log.is_outrunning();
-                if may_wait { (last_commit + self.max_window).min(now + CATCH_UP_CHECK) } else { now }
+                self.full_group_waits_until(pending.bytes, last_commit, now)
             } else if self.shared.urgent.load(SeqCst) || pending.frames == 0 {
                 last_commit + window.current + grace
             } else {
+                // No sender waits for these frames.
                 self.schedule.deadline(started).max(last_commit + self.max_window)
             };
 
@@ -454,6 +460,12 @@ impl Worker {
             }
             self.shared.wake.wait_until(stop, due);
         }
+    }
+
+    /// A full group is due `now`, unless delivery needs time to catch up. Then this returns when to check again.
+    fn full_group_waits_until(&self, group_bytes: usize, last_commit: Instant, now: Instant) -> Instant {
+        let waits_for_delivery = group_bytes < WAITING_GROUP_BYTES_MAX && self.log.is_outrunning();
+        if waits_for_delivery { (last_commit + self.max_window).min(now + CATCH_UP_CHECK) } else { now }
     }
 
     /// Chooses and begins the next window. Returns whether a receiving thread has paused during the last one.

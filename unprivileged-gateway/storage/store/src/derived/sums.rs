@@ -77,14 +77,16 @@ impl Derived {
     /// Returns the samples and sums that other members own, which stay here until [`Derived::sums_were_taken`]. `owner`
     /// is `None` for this member. The flag says whether further sums are to follow.
     pub fn foreign_sums(&self, owner: &dyn Fn(u64) -> Option<usize>, bytes_max: usize) -> (Vec<Batch>, bool) {
-        let has_released = self.follow_owners(&|group| owner(group).is_some(), true);
+        let is_shared = true;
+        let has_released = self.follow_owners(&|group| owner(group).is_some(), is_shared);
         let now_ms = self.store.telemetry().clock().now_ms();
         (self.sums.lock().aggregator.batches(owner, bytes_max, now_ms), has_released)
     }
 
     /// Keeps all samples from now on, because no other member takes any.
     pub fn keep_sums(&self) {
-        self.follow_owners(&|_| false, false);
+        let is_shared = false;
+        self.follow_owners(&|_| false, is_shared);
     }
 
     /// Sets aside the sums and samples that other members own now. Returns whether this member has given up any sum.
@@ -155,31 +157,38 @@ impl Derived {
     /// Appends the points that are due. While the WAL is full, they stay due.
     pub(crate) async fn export_sums(&self) {
         let now_ms = self.store.telemetry().clock().now_ms();
-        let mut due = {
-            let sums = &mut *self.sums.lock();
-            self.note_memory(sums);
-            if now_ms < sums.resumes_ms {
-                return;
-            }
-            let Sums { aggregator, stages, .. } = sums;
-            aggregator.due(|stage| stages.contains_key(stage), now_ms)
-        };
-
+        let Some(mut due) = self.begin_export_of_sums(now_ms) else { return };
         loop {
-            let mut appended = Vec::new();
-            let mut bytes = 0;
-            while bytes < super::SYNC_BYTES
-                && let Some(export) = self.append_next_sums(&mut due, now_ms)
-            {
-                // The extra byte also bounds the number of exports without points.
-                bytes += export.bytes as usize + 1;
-                appended.push(export);
-            }
+            let appended = self.append_sums_for_one_sync(&mut due, now_ms);
             if appended.is_empty() {
                 return;
             }
             self.sync_and_count_exports(appended).await;
         }
+    }
+
+    /// Notes the memory in use, and finds the due sums. Returns `None` during the pause after a restart.
+    fn begin_export_of_sums(&self, now_ms: u64) -> Option<Due> {
+        let sums = &mut *self.sums.lock();
+        self.note_memory(sums);
+        if now_ms < sums.resumes_ms {
+            return None;
+        }
+        let Sums { aggregator, stages, .. } = sums;
+        Some(aggregator.due(|stage| stages.contains_key(stage), now_ms))
+    }
+
+    fn append_sums_for_one_sync(&self, due: &mut Due, now_ms: u64) -> Vec<super::AppendedExport> {
+        let mut appended = Vec::new();
+        let mut bytes = 0;
+        while bytes < super::SYNC_BYTES
+            && let Some(export) = self.append_next_sums(due, now_ms)
+        {
+            // The extra byte also bounds the number of exports without points.
+            bytes += export.bytes as usize + 1;
+            appended.push(export);
+        }
+        appended
     }
 
     /// Returns `None` if nothing more is due, or the WAL cannot take it.

@@ -24,7 +24,7 @@ pub(super) struct Identity<'a> {
 }
 
 impl<'a> Identity<'a> {
-    /// Returns the hash of the attributes that name one pod, or `None` if there are none.
+    /// Returns the hash of the attributes by which a pod is looked up, or `None` if there are none.
     pub(super) fn stated_pod(&self) -> Option<u64> {
         let names = [self.uid, self.namespace, self.pod, self.pod_ip, self.container_id, self.ip];
         names.iter().any(|name| !name.is_empty()).then(|| xxhash_rust::xxh3::xxh3_64(names.join("\0").as_bytes()))
@@ -96,8 +96,8 @@ impl<'a> Identity<'a> {
 
     /// Whether the resource can be that of `pod`, which has the connection's address.
     pub(super) fn may_come_from(&self, pod: &Pod) -> bool {
-        let has_own_ip = address(self.ip).is_none_or(|ip| pod.has_address(ip) || ip.is_loopback());
-        if !self.fits(pod) || !has_own_ip {
+        let is_ip_plausible = address(self.ip).is_none_or(|ip| pod.has_address(ip) || ip.is_loopback());
+        if !self.fits(pod) || !is_ip_plausible {
             return false;
         }
         // The host name suffices, because under cgroup v2 several SDKs report the id of the pod's sandbox as their
@@ -108,8 +108,8 @@ impl<'a> Identity<'a> {
 
         let may_be_on_node = ["", "localhost", &pod.node].contains(&self.host)
             || address(self.host).is_some_and(|ip| ip.is_loopback() || pod.host_ip == Some(ip));
-        let has_own_container = self.container_id.is_empty() || pod.container_by_id(self.container_id).is_some();
-        may_be_on_node && has_own_container
+        let is_container_plausible = self.container_id.is_empty() || pod.container_by_id(self.container_id).is_some();
+        may_be_on_node && is_container_plausible
     }
 
     /// `host.name` without a domain of the form `SUBDOMAIN.NAMESPACE.svc...`, and the namespace in that domain.
@@ -134,7 +134,7 @@ impl<'a> Identity<'a> {
         is_own(host) && is_absent_or(namespace, &pod.meta.key.namespace)
     }
 
-    /// Returns the index of the resource's container, matched by id, by name, or as the pod's only container.
+    /// Returns the index of the resource's container, matched by id, by name, or as the pod's only regular container.
     pub(super) fn container_in(&self, pod: &Pod) -> Option<usize> {
         if !self.container_id.is_empty()
             && let Some(found) = pod.container_by_id(self.container_id)
@@ -144,8 +144,11 @@ impl<'a> Identity<'a> {
         if !self.container.is_empty() {
             return pod.containers.iter().position(|container| container.name == self.container);
         }
+        let regular = pod.only_container()?;
         // Until the regular container has started, the sender may be an init container.
-        pod.only_container().filter(|at| pod.containers.len() == 1 || !pod.containers[*at].id.is_empty())
+        let has_init_containers = pod.containers.len() > 1;
+        let has_started = !pod.containers[regular].id.is_empty();
+        if has_init_containers && !has_started { None } else { Some(regular) }
     }
 }
 

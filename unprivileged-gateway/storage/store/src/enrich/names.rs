@@ -76,6 +76,10 @@ impl<'a> Wanted<'a> {
 }
 
 impl AttributeSet {
+    fn has_known(self, position: usize) -> bool {
+        self.0 & (1 << position) != 0
+    }
+
     /// Adds an attribute to the set, if it is one of the wanted ones.
     pub(super) fn note(&mut self, name: &[u8], wanted: Wanted<'_>) {
         if let Some((at, _)) = wanted.known().find(|(_, known)| known.as_bytes() == name) {
@@ -107,7 +111,7 @@ pub(super) fn attributes(
         put(&mut out, name, value);
     }
 
-    for (_, name) in wanted.known().filter(|(at, _)| without.0 >> at & 1 == 0) {
+    for (_, name) in wanted.known().filter(|(at, _)| !without.has_known(*at)) {
         if let Some(value) = value(name, pod, container, wanted.chosen).filter(|value| !value.is_empty()) {
             put(&mut out, name, &value);
         }
@@ -130,12 +134,6 @@ fn value<'a>(
     container: Option<&'a Container>,
     chosen: Option<&Selection<'_>>,
 ) -> Option<Cow<'a, str>> {
-    let label = |key: &str| pod.meta.labels.get(key).map(String::as_str).filter(|value| !value.is_empty());
-    let controller = pod.controller.as_ref();
-    let owner = |kind: &str| controller.filter(|(own, _)| own == kind).map(|(_, name)| name.as_str());
-    let owner_uid = |kind: &str| owner(kind).map(|_| pod.controller_uid.as_str());
-    let cron_job = || controller.and_then(|(kind, name)| Workload::CronJob.name_of(kind, name));
-
     let text = match name {
         "k8s.namespace.name" | "service.namespace" => &*pod.meta.key.namespace,
         "k8s.pod.name" => &*pod.meta.key.name,
@@ -149,33 +147,23 @@ fn value<'a>(
         APP_ATTRIBUTE => app(pod)?,
         "k8s.pod.ip" => return Some(pod.ips.first()?.to_string().into()),
         "k8s.pod.hostname" => &pod.hostname,
-        "k8s.replicaset.name" => owner("ReplicaSet")?,
-        "k8s.replicaset.uid" => owner_uid("ReplicaSet")?,
-        "k8s.statefulset.name" => owner("StatefulSet")?,
-        "k8s.statefulset.uid" => owner_uid("StatefulSet")?,
-        "k8s.daemonset.name" => owner("DaemonSet")?,
-        "k8s.daemonset.uid" => owner_uid("DaemonSet")?,
-        "k8s.job.name" => owner("Job")?,
-        "k8s.job.uid" => owner_uid("Job")?,
-        "k8s.cronjob.name" => cron_job()?,
+        "k8s.replicaset.name" => owner_name(pod, "ReplicaSet")?,
+        "k8s.replicaset.uid" => owner_uid(pod, "ReplicaSet")?,
+        "k8s.statefulset.name" => owner_name(pod, "StatefulSet")?,
+        "k8s.statefulset.uid" => owner_uid(pod, "StatefulSet")?,
+        "k8s.daemonset.name" => owner_name(pod, "DaemonSet")?,
+        "k8s.daemonset.uid" => owner_uid(pod, "DaemonSet")?,
+        "k8s.job.name" => owner_name(pod, "Job")?,
+        "k8s.job.uid" => owner_uid(pod, "Job")?,
+        "k8s.cronjob.name" => cron_job(pod)?,
         NODE_UID | CLUSTER_UID => {
             let mut all = chosen?.meta_labels(pod).into_iter();
             return Some(all.find(|(key, _)| key.strip_prefix(META_PREFIX) == Some(name))?.1.into());
         }
         "container.id" => bare(&container?.id),
         // These three follow OpenTelemetry's conventions for services in Kubernetes.
-        "service.name" => {
-            let workload = || deployment(pod).or_else(cron_job).or(controller.map(|(_, name)| name.as_str()));
-            label("app.kubernetes.io/instance").or(app(pod)).or_else(workload).unwrap_or(&pod.meta.key.name)
-        }
-        "service.version" => match label("app.kubernetes.io/version") {
-            Some(version) => version,
-            None => {
-                let image = &container?.image;
-                // The version is the tag and the digest, which follow the name and one separator.
-                image.get(Image::of(image).name.len() + 1..)?
-            }
-        },
+        "service.name" => service_name(pod),
+        "service.version" => service_version(pod, container)?,
         "service.instance.id" => {
             return Some(format!("{}.{}.{}", pod.meta.key.namespace, pod.meta.key.name, container?.name).into());
         }
@@ -184,8 +172,45 @@ fn value<'a>(
     Some(text.into())
 }
 
+fn service_name(pod: &Pod) -> &str {
+    label(pod, "app.kubernetes.io/instance")
+        .or_else(|| app(pod))
+        .or_else(|| deployment(pod))
+        .or_else(|| cron_job(pod))
+        .or_else(|| pod.controller.as_ref().map(|(_, name)| name.as_str()))
+        .unwrap_or(&pod.meta.key.name)
+}
+
+fn service_version<'a>(pod: &'a Pod, container: Option<&'a Container>) -> Option<&'a str> {
+    if let Some(version) = label(pod, "app.kubernetes.io/version") {
+        return Some(version);
+    }
+    let image = &container?.image;
+    // The version is the tag and the digest, which follow the name and one separator.
+    image.get(Image::of(image).name.len() + 1..)
+}
+
+/// Returns the name of the pod's controller, if that is of this kind.
+fn owner_name<'a>(pod: &'a Pod, kind: &str) -> Option<&'a str> {
+    let (owner_kind, name) = pod.controller.as_ref()?;
+    if owner_kind == kind { Some(name.as_str()) } else { None }
+}
+
+fn owner_uid<'a>(pod: &'a Pod, kind: &str) -> Option<&'a str> {
+    if owner_name(pod, kind).is_some() { Some(pod.controller_uid.as_str()) } else { None }
+}
+
+fn cron_job(pod: &Pod) -> Option<&str> {
+    let (kind, name) = pod.controller.as_ref()?;
+    Workload::CronJob.name_of(kind, name)
+}
+
+fn label<'a>(pod: &'a Pod, key: &str) -> Option<&'a str> {
+    pod.meta.labels.get(key).map(String::as_str).filter(|value| !value.is_empty())
+}
+
 pub(super) fn app(pod: &Pod) -> Option<&str> {
-    pod.meta.labels.get(APP).map(String::as_str).filter(|app| !app.is_empty())
+    label(pod, APP)
 }
 
 /// Returns the name of a pod's Deployment. Its ReplicaSet is named `DEPLOYMENT-HASH`.

@@ -7,6 +7,7 @@
 use pods::PodIndex;
 use pods::object::Pod;
 use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -43,6 +44,15 @@ fn lasting_part(pod: &Pod) -> Pod {
     let mut pod = Pod { ips: Vec::new(), phase: String::new(), ready: None, ..pod.clone() };
     pod.meta.annotations.remove(LAST_APPLIED);
     pod
+}
+
+/// Applies [`KEPT_MS`] and [`PODS_MAX`].
+fn within_limits(by_uid: BTreeMap<String, Entry>, now_ms: u64) -> BTreeMap<String, Entry> {
+    let mut kept: Vec<(String, Entry)> = by_uid.into_iter().collect();
+    kept.retain(|(_, entry)| entry.deleted_ms.is_none_or(|at| now_ms.saturating_sub(at) < KEPT_MS));
+    // Existing pods come first, and then the most recently deleted ones.
+    kept.sort_by_key(|(_, entry)| Reverse(entry.deleted_ms.unwrap_or(u64::MAX)));
+    kept.into_iter().take(PODS_MAX).collect()
 }
 
 impl RememberedPods {
@@ -87,6 +97,17 @@ impl RememberedPods {
         if !self.pods.is_listed() {
             return false;
         }
+        let next = within_limits(self.merged_with_watch(now_ms), now_ms);
+        let has_changed = next != self.by_uid;
+        if has_changed {
+            self.by_uid = next;
+            self.publish();
+        }
+        has_changed
+    }
+
+    /// Returns the remembered pods together with those that the watch has now.
+    fn merged_with_watch(&self, now_ms: u64) -> BTreeMap<String, Entry> {
         let mut watched = self.pods.all();
         // If no pod has this node's name, the pods of all nodes are kept.
         if watched.iter().any(|(pod, _)| *pod.node == self.node) {
@@ -94,28 +115,16 @@ impl RememberedPods {
         }
 
         // Every known pod counts as deleted, unless the watch still has it.
-        let mut next = self.by_uid.clone();
-        for entry in next.values_mut() {
+        let mut merged = self.by_uid.clone();
+        for entry in merged.values_mut() {
             entry.deleted_ms.get_or_insert(now_ms);
         }
         for (pod, is_deleted) in watched.into_iter().take(PODS_MAX) {
-            let since = next.get(&pod.meta.uid).and_then(|known| known.deleted_ms).unwrap_or(now_ms);
+            let since = merged.get(&pod.meta.uid).and_then(|known| known.deleted_ms).unwrap_or(now_ms);
             let entry = Entry { pod: Arc::new(lasting_part(&pod)), deleted_ms: is_deleted.then_some(since) };
-            next.insert(pod.meta.uid.clone(), entry);
+            merged.insert(pod.meta.uid.clone(), entry);
         }
-
-        let mut kept: Vec<(String, Entry)> = next.into_iter().collect();
-        kept.retain(|(_, entry)| entry.deleted_ms.is_none_or(|at| now_ms.saturating_sub(at) < KEPT_MS));
-        // Existing pods come first, and then the most recently deleted ones.
-        kept.sort_by_key(|(_, entry)| u64::MAX - entry.deleted_ms.unwrap_or(u64::MAX));
-        let next: BTreeMap<String, Entry> = kept.into_iter().take(PODS_MAX).collect();
-
-        let has_changed = next != self.by_uid;
-        if has_changed {
-            self.by_uid = next;
-            self.publish();
-        }
-        has_changed
+        merged
     }
 
     fn save(&self) -> io::Result<()> {

@@ -47,14 +47,20 @@ pub struct PodFinder<'a> {
     named: Named,
     /// This is read before the lookups, so that a pod that is reported meanwhile is either found or waited for.
     had_starting_pods: bool,
-    /// Whether a resource lacks a pod that may be starting.
-    needs_starting_pod: bool,
-    /// Whether a resource states an unknown container id, which may be that of a restarted container.
-    needs_container: bool,
+    needs: Needs,
     /// The pods that were found, if a rule depends on them.
     pub(super) found: Option<Vec<Arc<Pod>>>,
     /// The pods that resources have named but that are unknown. They too are collected only if a rule depends on them.
     pub(super) unknown: Vec<Subject>,
+}
+
+/// What the watch would have to report for the failed lookups to succeed.
+#[derive(Clone, Copy, Default)]
+struct Needs {
+    /// Whether a resource lacks a pod that may be starting.
+    starting_pod: bool,
+    /// Whether a resource states an unknown container id, which may be that of a restarted container.
+    container: bool,
 }
 
 /// Who has the connection's address.
@@ -86,6 +92,22 @@ enum Named {
 type LookupResult = Result<(Arc<Pod>, Attribution), Attribution>;
 
 impl<'a> PodFinder<'a> {
+    fn new(pods: &'a PodIndex, sender: Sender, waiting_since: Option<Instant>, is_required: bool) -> PodFinder<'a> {
+        PodFinder {
+            pods,
+            sender,
+            waiting_since,
+            peer: None,
+            counts: RequestAttribution::default(),
+            has_resource_without_pod: false,
+            named: Named::None,
+            had_starting_pods: pods.has_starting_pods(),
+            needs: Needs::default(),
+            found: is_required.then(Vec::new),
+            unknown: Vec::new(),
+        }
+    }
+
     /// Runs `work`, which calls [`PodFinder::find`] for each resource of a request.
     ///
     /// If one resource shows that the sender is a forwarder, `work` runs again without using the sender's address.
@@ -97,43 +119,34 @@ impl<'a> PodFinder<'a> {
         is_required: bool,
         work: &impl Fn(&mut PodFinder<'_>) -> T,
     ) -> (T, PodFinder<'a>) {
-        let mut finder = PodFinder {
-            pods,
-            sender,
-            waiting_since,
-            peer: None,
-            counts: RequestAttribution::default(),
-            has_resource_without_pod: false,
-            named: Named::None,
-            had_starting_pods: pods.has_starting_pods(),
-            needs_starting_pod: false,
-            needs_container: false,
-            found: is_required.then(Vec::new),
-            unknown: Vec::new(),
-        };
+        let mut finder = PodFinder::new(pods, sender, waiting_since, is_required);
         let result = work(&mut finder);
-        if finder.counts.count(Attribution::ByAddress) > 0 && finder.has_seen_other_origin() {
-            let (result, mut retried) =
-                PodFinder::run(pods, Sender { via: Via::Forwarded, ..sender }, waiting_since, is_required, work);
-            retried.needs_container = finder.needs_container;
-            return (result, retried);
+        let has_used_address = finder.counts.count(Attribution::ByAddress) > 0;
+        if !has_used_address || !finder.has_seen_other_origin() {
+            return (result, finder);
         }
-        (result, finder)
+
+        let forwarder = Sender { via: Via::Forwarded, ..sender };
+        let mut retried = PodFinder::new(pods, forwarder, waiting_since, is_required);
+        let result = work(&mut retried);
+        // Only a lookup by the connection's address can notice a restarted container.
+        retried.needs.container = finder.needs.container;
+        (result, retried)
     }
 
     /// Whether a later watch event could identify the pod of a resource that has none.
     pub(super) fn may_find_more(&self) -> bool {
-        self.needs_container || self.needs_starting_pod && self.had_starting_pods
+        self.needs.container || (self.needs.starting_pod && self.had_starting_pods)
     }
 
     /// Whether every resource has its pod or is known to have none.
     pub(super) fn is_complete(&self) -> bool {
-        !self.needs_container && !self.needs_starting_pod
+        !self.needs.container && !self.needs.starting_pod
     }
 
     /// Whether a resource lacks a pod that a failing watch may have missed.
     pub(super) fn may_lack_pod(&self) -> bool {
-        self.needs_starting_pod || self.counts.count(Attribution::UnknownPod) > 0
+        self.needs.starting_pod || self.counts.count(Attribution::UnknownPod) > 0
     }
 
     /// Whether the connection's address was a pod's until a moment ago.
@@ -142,12 +155,11 @@ impl<'a> PodFinder<'a> {
     }
 
     pub(super) fn find(&mut self, identity: &Identity<'_>) -> Option<Arc<Pod>> {
-        let needs_before = (self.needs_starting_pod, self.needs_container);
+        let needs_before = self.needs;
         match self.lookup(identity) {
             Ok((pod, how)) => {
-                // A way that failed may have set these flags, but another has found the pod, so there is no need to
-                // wait.
-                (self.needs_starting_pod, self.needs_container) = needs_before;
+                // The pod is found, so the request need not wait for what an earlier step of the lookup has missed.
+                self.needs = needs_before;
                 self.note_found(&pod, how);
                 Some(pod)
             }
@@ -203,7 +215,7 @@ impl<'a> PodFinder<'a> {
             Err(why) => why,
         };
         // No known pod has this container id, so it may belong to one that is starting.
-        self.needs_starting_pod |= !identity.container_id.is_empty();
+        self.needs.starting_pod |= !identity.container_id.is_empty();
         match self.by_short_name(identity) {
             (NameMatch::One(pod), how) => Ok((pod, how)),
             (NameMatch::Several, _) => Err(Attribution::AmbiguousName),
@@ -225,7 +237,8 @@ impl<'a> PodFinder<'a> {
 
     fn by_stated_address(&mut self, text: &str) -> Option<Arc<Pod>> {
         let owner = self.pods.by_address(address(text)?, self.waiting_since);
-        pod_of(&owner, &mut self.needs_starting_pod).ok().cloned()
+        self.needs.starting_pod |= may_be_starting_pod(&owner);
+        pod_of(&owner).ok().cloned()
     }
 
     fn by_connection(&mut self, identity: &Identity<'_>) -> Result<Arc<Pod>, Attribution> {
@@ -233,12 +246,13 @@ impl<'a> PodFinder<'a> {
         let peer = self.peer.get_or_insert_with(|| Peer::look_up(pods, sender, waiting_since));
         let Peer::Direct(owner) = peer else { return Err(Attribution::Forwarded) };
 
-        let pod = pod_of(owner, &mut self.needs_starting_pod)?;
+        self.needs.starting_pod |= may_be_starting_pod(owner);
+        let pod = pod_of(owner)?;
         if identity.may_come_from(pod) {
             return Ok(pod.clone());
         }
         // The kubelet reports the new id of a restarted container with the same delay as the address of a new pod.
-        self.needs_container |= Identity { container_id: "", ..*identity }.may_come_from(pod);
+        self.needs.container |= Identity { container_id: "", ..*identity }.may_come_from(pod);
         Err(Attribution::OtherOrigin)
     }
 
@@ -258,17 +272,19 @@ impl<'a> PodFinder<'a> {
     }
 }
 
-/// Returns the owner's pod. If there is none and a starting pod may have the address, sets `needs_starting_pod`.
-fn pod_of<'o>(owner: &'o AddressOwner, needs_starting_pod: &mut bool) -> Result<&'o Arc<Pod>, Attribution> {
-    let (why, may_be_reported) = match owner {
-        AddressOwner::Pod(pod, _) => return Ok(pod),
-        AddressOwner::Contested | AddressOwner::Ended => (Attribution::EndedPod, true),
-        AddressOwner::Unknown => (Attribution::UnknownAddress, true),
-        AddressOwner::External => (Attribution::UnknownAddress, false),
-        AddressOwner::Node => (Attribution::NodeAddress, false),
-    };
-    *needs_starting_pod |= may_be_reported;
-    Err(why)
+/// Returns the owner's pod, or the reason why there is none.
+fn pod_of(owner: &AddressOwner) -> Result<&Arc<Pod>, Attribution> {
+    match owner {
+        AddressOwner::Pod(pod, _) => Ok(pod),
+        AddressOwner::Contested | AddressOwner::Ended => Err(Attribution::EndedPod),
+        AddressOwner::Unknown | AddressOwner::External => Err(Attribution::UnknownAddress),
+        AddressOwner::Node => Err(Attribution::NodeAddress),
+    }
+}
+
+/// Whether the address may belong to a pod that the watch has not reported yet.
+fn may_be_starting_pod(owner: &AddressOwner) -> bool {
+    matches!(owner, AddressOwner::Contested | AddressOwner::Ended | AddressOwner::Unknown)
 }
 
 fn stated(value: &str) -> Option<&str> {

@@ -76,32 +76,28 @@ impl Attributor {
         let pods = &self.pods;
         pods.listed().await;
         let since = Instant::now();
-        let mut permit = None;
-        loop {
-            let has_waited = permit.is_some();
-            let waiting_since = if has_waited { Some(since) } else { None };
-            let is_required = true;
-            let (result, mut finder) = PodFinder::run(pods, sender, waiting_since, is_required, work);
+        let is_required = true;
+        let (mut result, mut finder) = PodFinder::run(pods, sender, None, is_required, work);
+        if !self.must_wait_for_api(target, sender, &mut finder) {
+            // The request still gets the ordinary short wait for a starting pod.
+            if finder.may_find_more() {
+                return Ok(self.wait_for_starting_pod(sender, bytes, result, finder, work).await);
+            }
+            return Ok((result, finder.counts));
+        }
 
+        let Ok(_permit) = self.waiting_bytes.try_acquire_many(weight(bytes)) else { return Err(unknown_pod()) };
+        while pods.is_watched() && since.elapsed() < REQUIRED_WAIT_MAX {
+            tokio::time::sleep(REQUIRED_RETRY_INTERVAL).await;
+            // Only one result is in memory at a time.
+            drop((finder, result));
+            (result, finder) = PodFinder::run(pods, sender, Some(since), is_required, work);
             if !self.must_wait_for_api(target, sender, &mut finder) {
-                // A request that has not waited yet still gets the ordinary short wait for a starting pod.
-                if finder.may_find_more() && !has_waited {
-                    return Ok(self.wait_for_starting_pod(sender, bytes, result, finder, work).await);
-                }
-                finder.counts.wait = if has_waited { Some(outcome_of_wait(&finder)) } else { None };
+                finder.counts.wait = Some(outcome_of_wait(&finder));
                 return Ok((result, finder.counts));
             }
-
-            if !has_waited {
-                permit = self.waiting_bytes.try_acquire_many(weight(bytes)).ok();
-            }
-            if permit.is_none() || !pods.is_watched() || since.elapsed() >= REQUIRED_WAIT_MAX {
-                let message =
-                    "a rule depends on the sender's pod, which the Kubernetes API has not reported yet; retry";
-                return Err(unavailable(RefusalReason::UnknownPod, message.to_owned()));
-            }
-            tokio::time::sleep(REQUIRED_RETRY_INTERVAL).await;
         }
+        Err(unknown_pod())
     }
 
     /// Whether a rule lacks a pod, a namespace or a node that the API may still report. It takes the unknown pods out
@@ -181,6 +177,11 @@ impl Attributor {
         finder.counts.wait = Some(outcome_of_wait(&finder));
         (result, finder.counts)
     }
+}
+
+fn unknown_pod() -> Refusal {
+    let message = "a rule depends on the sender's pod, which the Kubernetes API has not reported yet; retry";
+    unavailable(RefusalReason::UnknownPod, message.to_owned())
 }
 
 fn outcome_of_wait(finder: &PodFinder<'_>) -> PodWait {
