@@ -1,6 +1,7 @@
 //! The certificates of the listener for edges: the operator's own, those of joining, or both.
 //!
-//! With joining, a client may come without a certificate, and can then only ask for one.
+//! With *joining*, the core has its own CA, the [`Authority`], which gives an edge a certificate in exchange for a
+//! token. A client may then come without a certificate, and can only ask for one.
 
 use super::errors::ListenError;
 use crate::join::{Authority, CORE_NAME};
@@ -13,16 +14,23 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls::{DigitallySignedStruct, DistinguishedName, Error, ServerConfig, SignatureScheme};
+use rustls::{
+    ConfigBuilder, DigitallySignedStruct, DistinguishedName, Error, ServerConfig, SignatureScheme, WantsVerifier,
+};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub(super) struct ListenerTrust {
-    /// The operator's certificate, and the file with the CAs of the edges.
-    operator: Option<(Arc<tls::Server>, PathBuf)>,
+    operator: Option<OperatorTls>,
     pub(super) authority: Option<Authority>,
     /// A secret that stays the same across restarts.
     pub(super) secret: Vec<u8>,
+}
+
+/// The operator's certificate, and the file with the CAs of the edges.
+struct OperatorTls {
+    server: Arc<tls::Server>,
+    client_cas: PathBuf,
 }
 
 /// The settings for QUIC, and for the TLS around a tunnel.
@@ -43,7 +51,7 @@ impl ListenerTrust {
         let mut operator = None;
         if let Some(files) = &config.tls {
             let client_cas = files.client_ca_file.clone().ok_or_else(|| unusable("it has no `client_ca_file`"))?;
-            operator = Some((tls::Server::load(files, &[ALPN])?, client_cas));
+            operator = Some(OperatorTls { server: tls::Server::load(files, &[ALPN])?, client_cas });
             secret = config::slow_file::access(&files.key_file, |path| std::fs::read(path)).map_err(unusable)?;
         }
         Ok(ListenerTrust { operator, authority, secret })
@@ -51,36 +59,46 @@ impl ListenerTrust {
 
     /// Reloads the operator's files if they have changed.
     pub(super) fn check(&self) -> ReloadOutcome {
-        self.operator.as_ref().map_or(ReloadOutcome::Unchanged, |(server, _)| server.check())
+        self.operator.as_ref().map_or(ReloadOutcome::Unchanged, |operator| operator.server.check())
     }
 
     pub(super) fn configs(&self) -> Result<TlsConfigs, ListenError> {
-        let operator = self.operator.as_ref().map(|(server, _)| server.current());
+        let operator_config = self.operator.as_ref().map(|operator| operator.server.current());
         let resolver = Arc::new(ByName {
-            operator: operator.as_ref().map(|operator| operator.cert_resolver.clone()),
+            operator: operator_config.as_ref().map(|config| config.cert_resolver.clone()),
             joined: self.authority.as_ref().map(|authority| authority.certified_key.clone()),
         });
-        let builder = || ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
 
-        let quic = match (&self.authority, operator) {
-            (Some(authority), _) => {
-                let operator = self.operator.as_ref().map(|(_, path)| tls::client_verifier(path)).transpose()?;
-                let verifier = Arc::new(JoinedOrOperator { joined: authority.verifier.clone(), operator });
-                let builder = builder().map_err(unusable)?.with_client_cert_verifier(verifier);
-
-                let mut config = builder.with_cert_resolver(resolver.clone());
-                config.alpn_protocols = vec![ALPN.to_vec()];
-                // An edge never resumes a session, so tickets would only cost bytes.
-                config.send_tls13_tickets = 0;
-                Arc::new(config)
-            }
-            (None, operator) => operator.ok_or_else(|| unusable("neither it nor `receive.edge.join` is set"))?,
+        let quic = match &self.authority {
+            Some(authority) => self.quic_config_for_joining(authority, resolver.clone())?,
+            None => operator_config.ok_or_else(|| unusable("neither it nor `receive.edge.join` is set"))?,
         };
 
-        let mut tunnel = builder().map_err(unusable)?.with_no_client_auth().with_cert_resolver(resolver);
+        let mut tunnel = config_builder()?.with_no_client_auth().with_cert_resolver(resolver);
         tunnel.send_tls13_tickets = 0;
         Ok(TlsConfigs { quic, tunnel: Arc::new(tunnel) })
     }
+
+    fn quic_config_for_joining(
+        &self,
+        authority: &Authority,
+        resolver: Arc<ByName>,
+    ) -> Result<Arc<ServerConfig>, ListenError> {
+        let mut verifier = JoinedOrOperator { joined: authority.verifier.clone(), operator: None };
+        if let Some(operator) = &self.operator {
+            verifier.operator = Some(tls::client_verifier(&operator.client_cas)?);
+        }
+
+        let mut config = config_builder()?.with_client_cert_verifier(Arc::new(verifier)).with_cert_resolver(resolver);
+        config.alpn_protocols = vec![ALPN.to_vec()];
+        // An edge never resumes a session, so tickets would only cost bytes.
+        config.send_tls13_tickets = 0;
+        Ok(Arc::new(config))
+    }
+}
+
+fn config_builder() -> Result<ConfigBuilder<ServerConfig, WantsVerifier>, ListenError> {
+    ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().map_err(unusable)
 }
 
 /// Chooses the core's certificate by the name that the edge asks for.

@@ -149,14 +149,31 @@ impl Unpacker {
 
     /// Adds a piece to the stream's file. Returns the whole payload if this is its last piece.
     async fn collect(&mut self, piece: Piece, bytes: Bytes) -> Result<Option<(Bytes, Permit)>, UnpackFailure> {
-        let Packs { file, budget, memory, .. } = self.packs.as_ref().ok_or(malformed("a piece outside of a pack"))?;
+        let packs = self.packs.as_ref().ok_or(malformed("a piece outside of a pack"))?;
         let (total, end) = (u64::from(piece.total), u64::from(piece.after.bytes) + bytes.len() as u64);
         if end > total {
             return Err(malformed("a piece exceeds its frame").into());
         }
 
-        // The whole frame must fit into the budget together with what this stream already holds.
-        let mut wanted = total;
+        self.check_budget(packs, &piece)?;
+
+        let file = packs.file.clone();
+        if end < total {
+            blocking(move || file.add(&piece, &bytes)).await?;
+            return Ok(None);
+        }
+
+        let permit = packs.budget.take(BudgetShare::Ingest, total, MEMORY_TIMEOUT).await;
+        let permit =
+            permit.map_err(|error| UnpackFailure::Unavailable(format!("the core is short of memory: {error}")))?;
+        let payload = blocking(move || file.complete(&piece, &bytes)).await?;
+        Ok(Some((payload.into(), permit)))
+    }
+
+    /// Checks that the whole frame of a piece fits into the budget together with what this stream already holds.
+    fn check_budget(&self, packs: &Packs, piece: &Piece) -> Result<(), UnpackFailure> {
+        let Packs { budget, memory, .. } = packs;
+        let mut wanted = u64::from(piece.total);
         if let Some((_, history_permit)) = memory {
             wanted += history_permit.bytes();
         }
@@ -168,17 +185,6 @@ impl Unpacker {
             let message = Box::new(Message::Frame(piece.frame));
             return Err(UnpackFailure::Read(ReadFailure::TooLarge { message, why }));
         }
-
-        let file = file.clone();
-        if end < total {
-            blocking(move || file.add(&piece, &bytes)).await?;
-            return Ok(None);
-        }
-
-        let permit = budget.take(BudgetShare::Ingest, total, MEMORY_TIMEOUT).await;
-        let permit =
-            permit.map_err(|error| UnpackFailure::Unavailable(format!("the core is short of memory: {error}")))?;
-        let payload = blocking(move || file.complete(&piece, &bytes)).await?;
-        Ok(Some((payload.into(), permit)))
+        Ok(())
     }
 }

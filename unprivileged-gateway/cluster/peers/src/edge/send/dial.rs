@@ -55,6 +55,13 @@ impl Path {
     }
 }
 
+/// A QUIC endpoint that is ready to begin a handshake with `peer`.
+struct OpenPath {
+    peer: SocketAddr,
+    endpoint: Endpoint,
+    tunnel: Option<Tunnel>,
+}
+
 /// A connection whose handshake has ended on this side.
 pub(super) struct Dialed {
     pub(super) connection: Connection,
@@ -98,6 +105,10 @@ fn host_of(endpoint: &str) -> &str {
 
 fn not_reached(error: impl Display) -> DialFailure {
     DialFailure::Unreachable(error.to_string())
+}
+
+fn no_response_from(peer: impl Display) -> DialFailure {
+    not_reached(format!("no response from {peer} within {} s", RESPONSE_MAX.as_secs()))
 }
 
 /// Names the proxy in an error, if there is one.
@@ -164,8 +175,9 @@ impl Dialer {
         config: &ClientConfig,
         name: &str,
     ) -> Result<Dialed, DialFailure> {
+        let candidates = self.candidates(path, addresses).await.map_err(not_reached)?;
         let mut attempts = FuturesUnordered::new();
-        for (index, address) in (0..).zip(self.candidates(path, addresses).await.map_err(not_reached)?) {
+        for (index, address) in (0..).zip(candidates) {
             attempts.push(async move {
                 tokio::time::sleep(ATTEMPT_DELAY * index).await;
                 self.dial_address(path, address, config, name).await
@@ -193,32 +205,34 @@ impl Dialer {
         config: &ClientConfig,
         name: &str,
     ) -> Result<Dialed, DialFailure> {
-        let silence =
-            |at: &dyn Display| not_reached(format!("no response from {at} within {} s", RESPONSE_MAX.as_secs()));
-        let (address, endpoint, tunnel) = match path {
-            Path::Udp => {
-                let socket = transport::socket_for(address).and_then(|socket| TokioRuntime.wrap_udp_socket(socket));
-                let endpoint = socket.and_then(|socket| self.endpoint(socket, path, address)).map_err(not_reached)?;
-                (address, endpoint, None)
-            }
-            Path::Tcp => {
-                let opened = timeout(RESPONSE_MAX, self.open_tunnel(address)).await;
-                let (address, tunnel, endpoint) =
-                    opened.map_err(|_| silence(&self.tcp_endpoint()))?.map_err(not_reached)?;
-                (address, endpoint, Some(tunnel))
-            }
-        };
+        let OpenPath { peer, endpoint, tunnel } = self.open_path(path, address).await?;
 
-        let connecting = endpoint.connect_with(config.clone(), address, name).map_err(not_reached)?;
+        let connecting = endpoint.connect_with(config.clone(), peer, name).map_err(not_reached)?;
         match timeout(RESPONSE_MAX, connecting).await {
             Ok(Ok(connection)) => Ok(Dialed { connection, path, endpoint, _tunnel: tunnel }),
-            Ok(Err(ConnectionError::TimedOut)) | Err(_) => Err(silence(&address)),
+            Ok(Err(ConnectionError::TimedOut)) | Err(_) => Err(no_response_from(peer)),
             // Only the end of a tunnel closes an endpoint during the handshake.
             Ok(Err(ConnectionError::LocallyClosed)) => {
                 Err(not_reached("the connection was closed (a proxy must not intercept the TLS of this host)"))
             }
-            Ok(Err(error)) => Err(DialFailure::Rejected(format!("{address}: {}", explained(&error)))),
+            Ok(Err(error)) => Err(DialFailure::Rejected(format!("{peer}: {}", explained(&error)))),
         }
+    }
+
+    async fn open_path(&self, path: Path, address: SocketAddr) -> Result<OpenPath, DialFailure> {
+        match path {
+            Path::Udp => self.open_udp(address).map_err(not_reached),
+            Path::Tcp => match timeout(RESPONSE_MAX, self.open_tunnel(address)).await {
+                Ok(opened) => opened.map_err(not_reached),
+                Err(_) => Err(no_response_from(self.tcp_endpoint())),
+            },
+        }
+    }
+
+    fn open_udp(&self, peer: SocketAddr) -> std::io::Result<OpenPath> {
+        let socket = TokioRuntime.wrap_udp_socket(transport::socket_for(peer)?)?;
+        let endpoint = self.endpoint(socket, Path::Udp, peer)?;
+        Ok(OpenPath { peer, endpoint, tunnel: None })
     }
 
     fn endpoint(&self, socket: Arc<dyn AsyncUdpSocket>, path: Path, peer: SocketAddr) -> std::io::Result<Endpoint> {
@@ -266,7 +280,7 @@ impl Dialer {
         (Connector::new(settings, DnsResolver::system()), origin)
     }
 
-    async fn open_tunnel(&self, address: SocketAddr) -> Result<(SocketAddr, Tunnel, Endpoint), String> {
+    async fn open_tunnel(&self, address: SocketAddr) -> Result<OpenPath, String> {
         let (connector, origin) = self.tcp_route();
         let dialer = connector.dialer(&origin, Alpn::Http2).map_err(|error| error.to_string())?;
         let connection =
@@ -280,7 +294,8 @@ impl Dialer {
 
         let peer = connection.peer;
         let started = Tunnel::start(stream, peer, |socket| self.endpoint(socket, Path::Tcp, peer));
-        started.map(|(tunnel, endpoint)| (peer, tunnel, endpoint)).map_err(|error| error.to_string())
+        let (tunnel, endpoint) = started.map_err(|error| error.to_string())?;
+        Ok(OpenPath { peer, endpoint, tunnel: Some(tunnel) })
     }
 }
 

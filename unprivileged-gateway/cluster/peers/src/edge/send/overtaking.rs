@@ -1,7 +1,8 @@
 //! Sends new frames on a stream of their own while an older backlog is on its way, for `fresh_first`.
 //!
 //! The core stores these frames under their own numbers, and reports them when a stream opens. The cursor stays with
-//! the backlog, which later passes them without sending them again. The edge saves their numbers only for `at_most`.
+//! the backlog, which later passes them without sending them again. The edge saves their numbers only so that
+//! `at_most`, the setting that limits the size of a backlog, does not count them.
 //!
 //! For example, the cursor is at 100 and the WAL ends at 900. The backlog's stream sends from 100, and this one from
 //! 900. Once the core has acknowledged up to 950, the frames `900..950` are *held*, and the backlog skips them.
@@ -9,7 +10,7 @@
 //! Limitation: their records count as waiting until the cursor has passed them.
 
 use super::frame_source::FrameSource;
-use super::in_flight::{Records, empty_request};
+use super::in_flight::{InFlight, Records, empty_request};
 use super::link::Link;
 use super::open_stream::{Interruption, OpenStream, Step, StreamContext};
 use crate::wire::{Begin, Cause, Open, RANGES_MAX};
@@ -124,14 +125,11 @@ impl Overtaking {
                     let batch = source.read(&mut reader)?;
                     stream.note_read(batch.frames.is_empty());
                     let must_end = backlog_age(source, context) > window || self.store.is_filling(source.signal);
-                    if is_reached || must_end {
+                    if is_reached || must_end || has_damage_or_rejection(source, &batch) {
+                        // This batch is left to the backlog's stream.
                         stream.in_flight.ends = true;
-                        continue;
-                    }
-
-                    let is_queued = enqueue(source, &mut stream, batch).await;
-                    if !is_queued {
-                        stream.in_flight.ends = true;
+                    } else {
+                        enqueue(source, &mut stream.in_flight, batch).await;
                     }
                 }
                 Step::Acknowledged(ack) => {
@@ -156,15 +154,12 @@ fn backlog_age(source: &FrameSource, context: &StreamContext) -> Duration {
     oldest.map_or(Duration::ZERO, |at| Duration::from_nanos(telemetry::now_ns().saturating_sub(at)))
 }
 
-/// Returns false at a frame that is damaged or must be quarantined, which is left to the backlog's stream.
-async fn enqueue(source: &Arc<FrameSource>, stream: &mut OpenStream<'_>, batch: ReadBatch) -> bool {
-    let in_flight = &mut stream.in_flight;
-    let has_problem =
-        !batch.skipped.is_empty() || batch.frames.iter().any(|frame| source.hop_rejection(frame).is_some());
-    if has_problem {
-        return false;
-    }
+/// Whether a frame is damaged or must be quarantined, which only the backlog's stream handles.
+fn has_damage_or_rejection(source: &FrameSource, batch: &ReadBatch) -> bool {
+    !batch.skipped.is_empty() || batch.frames.iter().any(|frame| source.hop_rejection(frame).is_some())
+}
 
+async fn enqueue(source: &Arc<FrameSource>, in_flight: &mut InFlight, batch: ReadBatch) {
     for mut frame in batch.frames {
         let end = frame.seq + 1;
         // Declare the unused sequence numbers before this frame, if there are any.
@@ -173,9 +168,9 @@ async fn enqueue(source: &Arc<FrameSource>, stream: &mut OpenStream<'_>, batch: 
         let is_excluded = source.exclusion(&mut frame).is_some();
         match source.select_without_blocking(frame).await {
             Ok((wanted, unwanted)) if !is_excluded => in_flight.frame(wanted, unwanted).await,
-            _ => in_flight.gap(end, Cause::Excluded, Records::new(Outcome::Unwanted, 0)),
+            // The frame is not for this destination (`Ok`), or the route selects none of its records (`Err`).
+            Ok(_) | Err(_) => in_flight.gap(end, Cause::Excluded, Records::new(Outcome::Unwanted, 0)),
         }
     }
     in_flight.flush();
-    true
 }
