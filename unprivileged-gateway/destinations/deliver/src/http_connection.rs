@@ -89,21 +89,29 @@ impl HttpConnection {
     /// Returns the response and the size of the request. An empty `tenant` stands for the configured one, if any.
     async fn send_authorized(&self, body: Body, tenant: &str, attempt: Attempt) -> (Response, u64) {
         let mut transmission = Transmission { url: self.url.clone(), bytes: body.bytes().len() as u64 };
-        let authorization = self.credentials.read().await;
-        let (response, sent) = match authorization {
-            Ok(sent) => (self.exchange(&mut transmission, body, tenant, attempt, &sent).await, Some(sent)),
-            Err(failure) => (Err(failure), None),
+        let authorization = match self.credentials.read().await {
+            Ok(authorization) => authorization,
+            Err(failure) => {
+                let mut response = Response::none(failure);
+                self.explain(&mut response, &transmission.url, tenant, None);
+                return (response, transmission.bytes);
+            }
         };
-        let mut response = response.unwrap_or_else(Response::none);
 
-        let is_unauthenticated =
-            matches!(response.status, Status::Http(401) | Status::WebPage(401) | Status::Grpc(UNAUTHENTICATED));
-        if is_unauthenticated && let Some(sent) = &sent {
-            self.credentials.invalidate(sent).await;
+        let result = self.exchange(&mut transmission, body, tenant, attempt, &authorization).await;
+        let mut response = result.unwrap_or_else(Response::none);
+        if matches!(response.status, Status::Http(401) | Status::WebPage(401) | Status::Grpc(UNAUTHENTICATED)) {
+            self.credentials.invalidate(&authorization).await;
         }
 
+        self.explain(&mut response, &transmission.url, tenant, Some(&authorization));
+        (response, transmission.bytes)
+    }
+
+    /// Writes the text that users see for a response other than a plain success, with secrets masked.
+    fn explain(&self, response: &mut Response, url: &str, tenant: &str, authorization: Option<&Authorization>) {
         if !response.is_plain_success() {
-            response.describe(&transmission.url, &self.credentials.mask(&self.url, sent.as_ref()));
+            response.describe(url, &self.credentials.mask(&self.url, authorization));
         }
         let is_forbidden =
             matches!(response.status, Status::Http(403) | Status::WebPage(403) | Status::Grpc(PERMISSION_DENIED));
@@ -115,7 +123,6 @@ impl HttpConnection {
         if !tenant.is_empty() && !response.is_plain_success() {
             response.text = format!("{} (tenant {tenant})", response.text);
         }
-        (response, transmission.bytes)
     }
 
     /// Sends one request. Except for gRPC, it sets `transmission` to the final URL and the size after compression.

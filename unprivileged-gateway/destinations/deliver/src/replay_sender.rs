@@ -2,6 +2,9 @@
 //!
 //! A request that the backend rejected is only routed again; a record that exceeded one of our limits is encoded with
 //! the current limits. Points that cannot be translated to series, and frames for another gateway, cannot be replayed.
+//!
+//! [`ReplaySender::batch`] sends retained frames, and [`ReplaySender::send`] one *item* of the quarantine. To *route*
+//! records is to choose their tenants, and to omit those that the destination's `where` does not select.
 
 use crate::connection::{Attempt, Connection};
 use crate::destination::{DeliveryPolicy, EncoderContext, Replay};
@@ -140,8 +143,8 @@ impl ReplaySender {
         }
     }
 
-    /// Returns the tenant to which a quarantined request goes. It is empty if the destination no longer chooses one.
-    fn tenant<'a>(&self, header: &'a Header) -> &'a str {
+    /// Returns the tenant that was quarantined with an item. It is empty if the destination no longer chooses one.
+    fn recorded_tenant<'a>(&self, header: &'a Header) -> &'a str {
         let chooses_tenants = self.router.as_ref().is_some_and(|router| !router.default_tenant().is_empty());
         if chooses_tenants { &header.tenant } else { "" }
     }
@@ -149,12 +152,12 @@ impl ReplaySender {
     /// Sends one quarantined item.
     pub async fn send(&mut self, header: &Header, bytes: &Bytes) -> Outcome {
         let requests = match self.requests_of(header, bytes) {
-            Ok(requests) if requests.is_empty() => {
-                return Outcome::Refused("the item contains no records that can be sent".into());
-            }
             Ok(requests) => requests,
             Err(why) => return Outcome::Refused(why),
         };
+        if requests.is_empty() {
+            return Outcome::Refused("the item contains no records that can be sent".into());
+        }
 
         let is_retried = |failure| failure == Failure::Limited;
         for (tenant, request) in requests {
@@ -175,22 +178,30 @@ impl ReplaySender {
             bytes = snap::raw::Decoder::new().decompress_vec(&bytes).map_err(|e| e.to_string())?.into();
             format = ItemFormat::Series;
         }
-        let Some(mut parts) = self.router.as_ref().and_then(|router| router.reroute(format, &bytes, &header.tenant))
-        else {
-            // There is no route, or this item cannot be split as a request.
-            return self.requests_of_part(header, format, &bytes, self.tenant(header).to_owned());
+
+        let routed = self.router.as_ref().and_then(|router| router.reroute(format, &bytes, &header.tenant));
+        let Some(mut parts) = routed else {
+            // There is no route, or the item cannot be split as a request, so all of it is one part.
+            let tenant = self.recorded_tenant(header).to_owned();
+            return self.requests_of_part(header, format, &bytes, tenant);
         };
+
         // An item that has only unwanted records keeps them, so that `tenant_of` reports why it is not sent.
         if parts.len() > 1 {
             parts.remove(&Target::Unwanted);
         }
         let mut requests = Vec::new();
         for (target, part) in parts {
-            requests.extend(self.requests_of_part(header, format, &part.into(), tenant_of(target)?)?);
+            let tenant = tenant_of(target)?;
+            requests.extend(self.requests_of_part(header, format, &part.into(), tenant)?);
         }
         Ok(requests)
     }
 
+    /// Returns the requests for the part of an item that belongs to `tenant`.
+    ///
+    /// A part in the format of the destination's requests is only restored. Any other is encoded as a frame. If it was
+    /// quarantined as a whole frame, it has all that is needed to route it again, and `tenant` is ignored.
     fn requests_of_part(
         &mut self,
         header: &Header,
@@ -202,14 +213,19 @@ impl ReplaySender {
             return Ok(vec![(tenant, self.encoder.restore_request(bytes)?)]);
         }
 
-        let frames = vec![frame(header, format, bytes).ok_or_else(|| self.cannot_send(header))?];
+        let frames = vec![item_as_frame(header, format, bytes).ok_or_else(|| self.cannot_send(header))?];
         // Items are independent, so an unfinished line of the previous one must not continue in this one.
         self.assembler = self.assembler.new_empty();
-        // Only a whole frame has all that is needed to choose its tenants again.
-        let split =
-            if format == ItemFormat::Frame { self.split(&frames) } else { [(Target::Tenant(tenant), frames)].into() };
+        let frames_by_tenant = match format {
+            ItemFormat::Frame => self.split(&frames),
+            _ => Parts::from([(Target::Tenant(tenant), frames)]),
+        };
+        self.encode_for_tenants(header, frames_by_tenant)
+    }
+
+    fn encode_for_tenants(&mut self, header: &Header, frames_by_tenant: Parts) -> Result<Vec<(String, Bytes)>, String> {
         let mut requests = Vec::new();
-        for (target, frames) in split {
+        for (target, frames) in frames_by_tenant {
             let tenant = tenant_of(target)?;
             requests.extend(self.encode(header, &frames)?.into_iter().map(|request| (tenant.clone(), request)));
         }
@@ -277,7 +293,7 @@ async fn retry_for(
 }
 
 /// Converts an item to a frame of its signal's WAL. Returns `None` if the WAL never stores that format.
-fn frame(header: &Header, format: ItemFormat, bytes: &Bytes) -> Option<Frame> {
+fn item_as_frame(header: &Header, format: ItemFormat, bytes: &Bytes) -> Option<Frame> {
     let with_envelope = |kind, enrichment| {
         let intake_meta = IntakeMetadata { received_at: header.at, enrichment, ..IntakeMetadata::default() };
         Bytes::from([&envelope::header(kind, &intake_meta), &bytes[..]].concat())

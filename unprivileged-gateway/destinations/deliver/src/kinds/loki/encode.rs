@@ -250,8 +250,11 @@ impl RecipientFilter<'_> {
             } else {
                 encoder.times.clear();
             }
-            let has_more =
-                !frame.is_done(self.id) && self.encode_loki_frame(encoder, frame, position, until_bytes, out);
+
+            let mut has_more = false;
+            if !frame.is_done(self.id) {
+                has_more = self.encode_loki_frame(encoder, frame, position, until_bytes, out);
+            }
             position.step(has_more);
             if has_more {
                 std::mem::swap(&mut encoder.times, &mut position.times);
@@ -277,18 +280,8 @@ impl RecipientFilter<'_> {
             }
         };
 
-        let PushBatch { rejected, cut, surplus, .. } = &mut *out;
-        let mut take = |line: Line<'_>| {
-            *surplus += 1;
-            match encoder.add_line(&line) {
-                LineAdded::Entry { cut: true } => *cut += 1,
-                LineAdded::Entry { cut: false } => {}
-                LineAdded::Refused(why) => rejected.push(self.refused_line(frame, &line, &why)),
-            }
-            encoder.bytes() < until_bytes && rejected.len() < REJECTED_LINES_MAX
-        };
         // An OTLP frame is walked too, because unfinished lines of files may time out at it.
-        let has_more_lines = chunk.walk(&mut position.assembler, &mut position.lines, &mut take);
+        let has_more_lines = self.add_file_lines(encoder, frame, &chunk, position, until_bytes, out);
         if has_more_lines {
             return true;
         }
@@ -309,6 +302,29 @@ impl RecipientFilter<'_> {
 
         position.place = added.next.unwrap_or_default();
         added.next.is_some()
+    }
+
+    /// Adds the lines that end at a frame to the encoder, until the round is full. Returns `true` if more remain.
+    fn add_file_lines(
+        self,
+        encoder: &mut Encoder,
+        frame: &Frame,
+        chunk: &Chunk<'_>,
+        position: &mut EncodePosition,
+        until_bytes: usize,
+        out: &mut PushBatch,
+    ) -> bool {
+        let PushBatch { rejected, cut, surplus, .. } = out;
+        let mut take = |line: Line<'_>| {
+            *surplus += 1;
+            match encoder.add_line(&line) {
+                LineAdded::Entry { cut: true } => *cut += 1,
+                LineAdded::Entry { cut: false } => {}
+                LineAdded::Refused(why) => rejected.push(self.refused_line(frame, &line, &why)),
+            }
+            encoder.bytes() < until_bytes && rejected.len() < REJECTED_LINES_MAX
+        };
+        chunk.walk(&mut position.assembler, &mut position.lines, &mut take)
     }
 
     /// Wraps a line that exceeds Loki's limits in an OTLP request, so that it can be replayed once the limit is raised.

@@ -79,6 +79,18 @@ struct Stream {
     busy_since: Option<Instant>,
 }
 
+impl Stream {
+    fn add_to_rate(&mut self, bytes: usize, now: Instant) {
+        let decay = (-now.duration_since(self.rated_at).as_secs_f32()).exp();
+        self.rate = self.rate * decay + bytes as f32;
+        self.rated_at = now;
+    }
+
+    fn are_old_entries_proven(&self, now: Instant) -> bool {
+        self.old_since.is_some_and(|since| now.duration_since(since) < OLD_PROVEN_FOR)
+    }
+}
+
 /// A stream's part of a push, with the load of that stream.
 struct LoadedPart<T> {
     part: T,
@@ -171,7 +183,8 @@ impl Round<'_> {
         self.rates.streams.entry((self.tenant, source_of(labels))).or_insert(new)
     }
 
-    /// Returns whether a stream needs pushes of its own. Call it once for each stream.
+    /// Returns whether a stream needs pushes of its own, because Loki may find its entries too old, or because it has
+    /// reached half of the limit. This adds `amount` to the stream's rate, so call it once for each stream.
     pub(crate) fn is_alone(&mut self, labels: &str, amount: Amount) -> bool {
         let now = self.now;
         let others = self.rates.other_senders;
@@ -179,16 +192,15 @@ impl Round<'_> {
         let assumed_limit = if others > 0 { Some(DEFAULT_LIMIT) } else { None };
         let limit = self.limit.or(assumed_limit);
         let is_old = amount.oldest.saturating_add(OLD_ENTRY_AGE.as_nanos() as u64) < self.now_ns;
-        let stream = self.stream(labels);
-        let decay = (-now.duration_since(stream.rated_at).as_secs_f32()).exp();
-        stream.rate = stream.rate * decay + (amount.counted_bytes * (1 + others)) as f32;
-        stream.rated_at = now;
 
-        let is_unproven = is_old && stream.old_since.is_none_or(|since| now.duration_since(since) >= OLD_PROVEN_FOR);
-        if is_unproven {
+        let stream = self.stream(labels);
+        stream.add_to_rate(amount.counted_bytes * (1 + others), now);
+        if is_old && !stream.are_old_entries_proven(now) {
+            // The response to this separate push shows whether Loki accepts its old entries.
             stream.old_since = Some(now);
+            return true;
         }
-        is_unproven || limit.is_some_and(|limit| stream.rate >= limit / 2.0)
+        limit.is_some_and(|limit| stream.rate >= limit / 2.0)
     }
 
     /// Orders the streams of a push so that the invariant holds, and divides the push if no order achieves that.

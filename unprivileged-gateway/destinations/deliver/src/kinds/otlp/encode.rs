@@ -118,23 +118,34 @@ impl RecipientFilter<'_> {
         position: &mut EncodePosition,
         round: &mut Round,
     ) -> bool {
-        // The sender's compressed body can be forwarded if no attributes are added to it.
-        let decoded = frame_codec::open(frame);
-        let is_unchanged = decoded.as_ref().is_ok_and(|decoded| decoded.intake_meta.resources.is_empty());
-        let original = frame.original.as_ref().filter(|body| is_unchanged && is_compressed_with(compression, body));
-
-        let mut requests = Vec::new();
-        let out = &mut round.out;
-        let (content, has_more) = match (decoded, series) {
-            (Ok(decoded), Some(series)) if decoded.kind == FrameKind::Series => {
-                let has_more = self.translate_series(series, frame, &decoded, position, &mut requests, out);
-                (Content::TranslatedSeries, has_more)
-            }
-            (decoded, _) => {
-                let has_more = self.encode_requests(frame, decoded, position, &mut requests, out);
-                (Content::Records, has_more)
+        let decoded = match frame_codec::open(frame) {
+            Ok(decoded) => decoded,
+            Err(error) => {
+                round.out.rejected.push(self.malformed(frame, &error.to_string()));
+                return false;
             }
         };
+        // The sender's compressed body can be forwarded if no attributes are added to it.
+        let is_unchanged = decoded.intake_meta.resources.is_empty();
+        let original = frame.original.as_ref().filter(|body| is_unchanged && is_compressed_with(compression, body));
+
+        let content = if decoded.kind == FrameKind::Series { Content::TranslatedSeries } else { Content::Records };
+        let mut requests = Vec::new();
+        let out = &mut round.out;
+        let has_more = match (decoded.kind, series) {
+            (FrameKind::Series, Some(series)) => {
+                self.translate_series(series, frame, &decoded, position, &mut requests, out)
+            }
+            (FrameKind::Series, None) => {
+                *out.dropped.entry(NOT_OTLP).or_default() += u64::from(frame.items);
+                false
+            }
+            (FrameKind::OtlpLogs | FrameKind::LogChunk | FrameKind::LogRecords, _) if self.signal == Signal::Logs => {
+                self.encode_logs(frame, position, &mut requests, out)
+            }
+            _ => self.encode_stored_request(frame, &decoded.intake_meta, &decoded.raw, position, &mut requests, out),
+        };
+        drop(decoded);
 
         // The sender's own request is the frame's last, after any unfinished lines of files that time out at it.
         let original_of_last = if has_more { None } else { original };
@@ -173,35 +184,6 @@ impl RecipientFilter<'_> {
         translated.next.is_some()
     }
 
-    /// Encodes one frame as requests. Returns `true` if more of the frame remains.
-    fn encode_requests(
-        self,
-        frame: &Frame,
-        decoded: Result<DecodedFrame, model::Malformed>,
-        position: &mut EncodePosition,
-        requests: &mut Vec<EncodedRequest>,
-        out: &mut PushBatch,
-    ) -> bool {
-        match decoded {
-            Ok(DecodedFrame { kind: FrameKind::OtlpLogs | FrameKind::LogChunk | FrameKind::LogRecords, .. })
-                if self.signal == Signal::Logs =>
-            {
-                self.encode_logs(frame, position, requests, out)
-            }
-            Ok(DecodedFrame { kind: FrameKind::Series, .. }) => {
-                *out.dropped.entry(NOT_OTLP).or_default() += u64::from(frame.items);
-                false
-            }
-            Ok(DecodedFrame { intake_meta, raw, .. }) => {
-                self.with_pod_attributes(frame, &intake_meta, &raw, position, requests, out)
-            }
-            Err(e) => {
-                out.rejected.push(self.malformed(frame, &e.to_string()));
-                false
-            }
-        }
-    }
-
     /// Encodes the lines of files that end at a frame, then its OTLP request, if any. Returns `true` if more remains.
     fn encode_logs(
         self,
@@ -218,6 +200,26 @@ impl RecipientFilter<'_> {
             }
         };
 
+        let has_more_lines = self.encode_file_lines(&chunk, position, requests, out);
+        if has_more_lines {
+            return true;
+        }
+
+        if chunk.has_lines() {
+            out.surplus -= i64::from(frame.items);
+        }
+        let Some(raw) = chunk.otlp() else { return false };
+        self.encode_stored_request(frame, &chunk.decoded.intake_meta, raw, position, requests, out)
+    }
+
+    /// Encodes about [`PUSH_BYTES`] of the lines that end at a chunk. Returns `true` if more lines remain.
+    fn encode_file_lines(
+        self,
+        chunk: &Chunk<'_>,
+        position: &mut EncodePosition,
+        requests: &mut Vec<EncodedRequest>,
+        out: &mut PushBatch,
+    ) -> bool {
         let mut builder = Requests::default();
         let mut bytes = 0;
         let mut cut = 0;
@@ -233,25 +235,17 @@ impl RecipientFilter<'_> {
             bytes += line.text.len() + line.metadata.as_bytes().len() + LINE_OVERHEAD_BYTES;
             bytes < PUSH_BYTES
         };
-        let more = chunk.walk(&mut position.assembler, &mut position.lines, &mut take);
+        let has_more = chunk.walk(&mut position.assembler, &mut position.lines, &mut take);
         if let Some(last) = builder.finish(self.files) {
             requests.push(EncodedRequest { body: last.body.into(), items: u64::from(last.items) });
         }
         out.cut += cut;
         out.surplus += lines;
-        if more {
-            return true;
-        }
-
-        if chunk.has_lines() {
-            out.surplus -= i64::from(frame.items);
-        }
-        let Some(raw) = chunk.otlp() else { return false };
-        self.with_pod_attributes(frame, &chunk.decoded.intake_meta, raw, position, requests, out)
+        has_more
     }
 
     /// Adds pod attributes to a request, and splits it if it becomes too large. Returns `true` if more of it remains.
-    fn with_pod_attributes(
+    fn encode_stored_request(
         self,
         frame: &Frame,
         intake_meta: &IntakeMetadata,
