@@ -19,7 +19,7 @@ use crate::parser_sandbox::Sandbox;
 use ipc::Container;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use std::collections::{HashMap, HashSet};
-use std::fs::{File, Metadata};
+use std::fs::File;
 use std::io::{ErrorKind, Read};
 use std::os::fd::AsFd;
 use std::sync::Arc;
@@ -55,28 +55,45 @@ pub(super) fn scan(scanned: &mut ScanResult, places: &[LogRoot], index: usize, r
             over_limit += 1;
             continue;
         }
-        let podman_dir = join(&id, PODMAN_DIR);
-        let (dir, live_name) = match root.stat_beneath(&podman_dir) {
-            Ok(Some(_)) => (podman_dir, PODMAN_LOG.to_vec()),
-            _ => (id.clone(), [&id, DOCKER_LOG].concat()),
-        };
-        if let Some(live_path) = place.file_path_if_wanted(&dir, &live_name) {
-            let live = (index, live_path);
-            // Add the live file and its rotated ones. There is no symlink, so the reported name is also the target.
-            match links::settled_files_of(places, &live, &live) {
-                Ok(files) => scanned.files.extend(files),
-                Err(refusal) => scanned.refused.push((live, refusal)),
-            }
-        }
-        scanned.watched.push((index, dir));
+        scan_container(scanned, places, index, root, &id);
     }
     if over_limit > 0 {
         scanned.refused.push(((index, TOP_DIR.to_vec()), Refusal::TooMany(over_limit)));
     }
 }
 
+/// Adds the files of the container `id` to the scan, and has their directory watched.
+fn scan_container(scanned: &mut ScanResult, places: &[LogRoot], index: usize, root: &Root, id: &[u8]) {
+    let podman_dir = join(id, PODMAN_DIR);
+    let (dir, live_name) = match root.stat_beneath(&podman_dir) {
+        Ok(Some(_)) => (podman_dir, PODMAN_LOG.to_vec()),
+        _ => (id.to_vec(), [id, DOCKER_LOG].concat()),
+    };
+    if let Some(live_path) = places[index].file_path_if_wanted(&dir, &live_name) {
+        let live = (index, live_path);
+        // Add the live file and its rotated ones. There is no symlink, so the reported name is also the target.
+        match links::settled_files_of(places, &live, &live) {
+            Ok(files) => scanned.files.extend(files),
+            Err(refusal) => scanned.refused.push((live, refusal)),
+        }
+    }
+    scanned.watched.push((index, dir));
+}
+
+/// Returns the paths of the files that may describe the container `id`, whose log file is at `log_path`.
+fn describing_files(log_path: &[u8], id: &str) -> Vec<Vec<u8>> {
+    let is_podman = log_path[id.len()..].starts_with(&[b"/", PODMAN_DIR].concat());
+    if is_podman { PODMAN_LISTS.map(<[u8]>::to_vec).into() } else { vec![join(top_level(log_path), DOCKER_CONFIG)] }
+}
+
 /// The location, size and modification time of a file.
 type Version = (FileLocation, u64, i128);
+
+/// Returns `None` if the file is missing or inaccessible.
+fn version_of(root: &Root, path: &[u8]) -> Option<Version> {
+    let meta = root.stat_beneath(path).ok().flatten()?;
+    Some((FileLocation::of(&meta), meta.len(), modified_ns(&meta)))
+}
 
 #[derive(Default)]
 struct Known {
@@ -115,9 +132,7 @@ impl Descriptions {
         if let Some(root) = &place.root
             && self.paused_until.is_none_or(|at| at <= Instant::now())
         {
-            let is_podman = path[id.len()..].starts_with(&[b"/", PODMAN_DIR].concat());
-            let sources =
-                if is_podman { PODMAN_LISTS.map(<[u8]>::to_vec).into() } else { vec![join(&key.1, DOCKER_CONFIG)] };
+            let sources = describing_files(path, &id);
             self.refresh(&mut known, root, &sources, &id);
         }
         let details = known.details.clone();
@@ -132,9 +147,8 @@ impl Descriptions {
 
     /// Reads the details again if one of the files `sources` has changed.
     fn refresh(&mut self, known: &mut Known, root: &Root, sources: &[Vec<u8>], id: &str) {
-        let version = |meta: Metadata| (FileLocation::of(&meta), meta.len(), modified_ns(&meta));
-        let versions = Some(sources.iter().map(|path| root.stat_beneath(path).ok().flatten().map(version)).collect());
-        if known.read_from == versions {
+        let versions: Vec<Option<Version>> = sources.iter().map(|path| version_of(root, path)).collect();
+        if known.read_from.as_ref() == Some(&versions) {
             return;
         }
 
@@ -154,7 +168,7 @@ impl Descriptions {
         if let Some(details) = found {
             known.details = details;
         }
-        known.read_from = versions;
+        known.read_from = Some(versions);
     }
 
     /// Returns the details from the first of the files `sources` that has them.

@@ -108,8 +108,13 @@ impl Walk<'_> {
             }
             if wanted.file {
                 if self.scanned.files.len() + self.scanned.refused.len() < FOUND_MAX {
-                    let added = add_file(self.scanned, self.places, (self.index, join(dir, name)));
-                    is_hung |= added.is_err();
+                    let file = (self.index, join(dir, name));
+                    match add_file(self.scanned, self.places, &file) {
+                        Ok(()) => {}
+                        // This is reported once for the whole directory.
+                        Err(Refusal::Hung) => is_hung = true,
+                        Err(refusal) => self.scanned.refused.push((file, refusal)),
+                    }
                 } else {
                     over_limit += 1;
                 }
@@ -141,19 +146,16 @@ impl Walk<'_> {
     }
 }
 
-/// Adds a file or its refusal to the scan. Fails if its share hangs, which is reported once for the whole directory.
-fn add_file(scanned: &mut ScanResult, places: &[LogRoot], name: Name) -> Result<(), Refusal> {
-    let (index, path) = &name;
-    let added = match places[*index].find(*index, path) {
-        Err(Refusal::Link) if places[*index].is_pods() => links::follow(places, &name, scanned),
-        found => found.map(|found| scanned.files.extend(found)),
-    };
-    match added {
-        Ok(()) | Err(Refusal::Hung) => added,
-        Err(refusal) => {
-            scanned.refused.push((name, refusal));
+/// Adds a file to the scan if it still exists. A symlink below a pod root is followed.
+fn add_file(scanned: &mut ScanResult, places: &[LogRoot], name: &Name) -> Result<(), Refusal> {
+    let (index, path) = name;
+    match places[*index].find(*index, path) {
+        Ok(found) => {
+            scanned.files.extend(found);
             Ok(())
         }
+        Err(Refusal::Link) if places[*index].is_pods() => links::follow(places, name, scanned),
+        Err(refusal) => Err(refusal),
     }
 }
 

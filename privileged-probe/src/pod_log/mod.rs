@@ -140,12 +140,13 @@ impl LogTailer {
             self.poll_mounts_and_files(sink, changes, now);
         }
 
-        let mut is_scan_pending = changes.needs_scan;
-        let scan_interval = if is_scan_pending { SCAN_MIN_INTERVAL_MS } else { SCAN_INTERVAL_MS };
+        // A scan may set `needs_scan` again for new directories, but it has still brought the known names up to date.
+        let mut are_names_stale = changes.needs_scan;
+        let scan_interval = if are_names_stale { SCAN_MIN_INTERVAL_MS } else { SCAN_INTERVAL_MS };
         if timers.full_scan.is_due(now, scan_interval) {
             self.scan_roots(sink, changes, now);
             timers.full_scan.record_timed_run(now, self.now());
-            is_scan_pending = false;
+            are_names_stale = false;
         }
 
         if !changes.written.is_empty() && timers.written.is_due(now, millis(intervals.read)) {
@@ -157,7 +158,7 @@ impl LogTailer {
 
         let mut has_more_work = self.files.open_queued(sink, now);
         // Until the scan, a name may still stand for the file that had it before a rotation.
-        if !is_scan_pending && changes.written.is_empty() {
+        if !are_names_stale && changes.written.is_empty() {
             self.files.apply_writers(&mut changes.writers);
             self.files.apply_closed(std::mem::take(&mut changes.closed_elsewhere));
         }
@@ -303,19 +304,31 @@ impl LogTailer {
 
 /// Returns the roots of all sets, and opens those that exist.
 fn open_configured_roots(options: &Options, shares: &Arc<Shares>) -> Result<Vec<LogRoot>, LogsError> {
-    let new_root = |kind: Kind, path: &Path, set: &str| {
-        LogRoot::new(kind, path, options.sets.get(set).cloned().unwrap_or_default(), shares)
-    };
-
-    let mut roots: Vec<LogRoot> = options.roots.iter().map(|path| new_root(Kind::Pods, path, PODS)).collect();
+    let mut roots: Vec<LogRoot> =
+        options.roots.iter().map(|path| new_root(Kind::Pods, path, PODS, options, shares)).collect();
     if roots.is_empty() {
-        roots.push(new_root(Kind::Pods, PODS_ROOT.as_ref(), PODS));
+        roots.push(new_root(Kind::Pods, PODS_ROOT.as_ref(), PODS, options, shares));
     }
     for container_root in &options.containers {
-        roots.push(new_root(Kind::Docker(container_root.clone()), &container_root.path, DOCKER));
+        roots.push(new_root(Kind::Docker(container_root.clone()), &container_root.path, DOCKER, options, shares));
     }
 
-    // A root that takes the braces of a pattern literally is not expected to exist, so it causes no warning.
+    let optional_indexes = add_files_roots(&mut roots, options, shares)?;
+    roots.extend(options.link_roots.iter().map(|path| new_root(Kind::Links, path, "", options, shares)));
+
+    for (index, root) in roots.iter_mut().enumerate() {
+        if let Err(error) = root.open()
+            && !optional_indexes.contains(&index)
+        {
+            warn_about_root(root, &error);
+        }
+    }
+    Ok(roots)
+}
+
+/// Adds the roots of the `--files` patterns. Returns the indexes of those that are not expected to exist, because they
+/// take the braces of a pattern literally.
+fn add_files_roots(roots: &mut Vec<LogRoot>, options: &Options, shares: &Arc<Shares>) -> Result<Vec<usize>, LogsError> {
     let mut optional_indexes = Vec::new();
     for (name, pattern) in &options.files {
         for Glob { root, levels, has_literal_braces } in parse_files_option(name, pattern)? {
@@ -326,21 +339,17 @@ fn open_configured_roots(options: &Options, shares: &Arc<Shares>) -> Result<Vec<
                     if has_literal_braces {
                         optional_indexes.push(roots.len());
                     }
-                    roots.push(new_root(Kind::Files { name: name.clone(), patterns: vec![levels] }, &root, name));
+                    let kind = Kind::Files { name: name.clone(), patterns: vec![levels] };
+                    roots.push(new_root(kind, &root, name, options, shares));
                 }
             }
         }
     }
-    roots.extend(options.link_roots.iter().map(|path| new_root(Kind::Links, path, "")));
+    Ok(optional_indexes)
+}
 
-    for (index, root) in roots.iter_mut().enumerate() {
-        if let Err(error) = root.open()
-            && !optional_indexes.contains(&index)
-        {
-            warn_about_root(root, &error);
-        }
-    }
-    Ok(roots)
+fn new_root(kind: Kind, path: &Path, set: &str, options: &Options, shares: &Arc<Shares>) -> LogRoot {
+    LogRoot::new(kind, path, options.sets.get(set).cloned().unwrap_or_default(), shares)
 }
 
 /// Validates one `--files NAME=GLOB`, and returns the alternatives of its pattern.

@@ -5,7 +5,8 @@
 //!
 //! An archive is the `.gz` file that a rotation makes of a log file before it deletes it.
 //! A file is *held* if it is deleted and has unread text. A *group* is the files that have had one name, in reading
-//! order.
+//! order. `ending` has the files that are closed once they are read, which includes deleted ones and archives. A file
+//! `awaits_line_end` if only an unfinished line is unread.
 
 use super::{Inode, OpenFiles, RETRY_AT_ONCE};
 use crate::pod_log::compressed::Compressed;
@@ -135,7 +136,8 @@ impl OpenFiles {
              gateway runs and accepts logs"
         );
         *self.dropped.entry(reason).or_default() += bytes;
-        self.close_file(inode, ipc::DROPPED, false, sink, now);
+        let is_ended = false;
+        self.close_file(inode, ipc::DROPPED, is_ended, sink, now);
     }
 
     /// Closes the deleted files whose archives are open. Returns those for which that is not known yet.
@@ -186,38 +188,46 @@ impl OpenFiles {
 
         if self.places[file.place].has_containers() {
             // The first line has a time in nanoseconds, so no other file of the container has the same.
-            if archive.group != file.group {
-                return Ok(false);
-            }
-        } else {
-            // Both must end with the same bytes. The hash of those is known once `resume` has examined the archive.
-            let survey = archive.compressed.as_ref().and_then(Compressed::surveyed).ok_or(ErrorKind::WouldBlock)?;
-            if survey.is_damaged || survey.tails.get(&file.size()) != Some(&file.tail_at(file.size())?) {
-                return Ok(false);
-            }
+            return Ok(archive.group == file.group && has_same_first_line(archive, file)?);
         }
-
-        // `|_| false` makes `head` skip leading NUL bytes, whatever the stored positions say.
-        let first_line = match &file.stream {
-            Some(stream) => stream.head.line.clone(),
-            None => file.head(|_| false)?.line,
-        };
-        Ok(archive.head(|_| false)?.line == first_line)
+        let is_end_equal = has_same_end(archive, file)?;
+        Ok(is_end_equal && has_same_first_line(archive, file)?)
     }
 
     /// Closes a file, and gives its place in the reading order to its archive, which continues at its position.
     fn continue_with(&mut self, archive: Inode, inode: Inode, sink: &dyn LogSink, now: Now) {
         let [Some(successor), Some(file)] = self.open.get_disjoint_mut([&archive, &inode]) else { return };
         successor.order = file.order;
-        let own_group = std::mem::replace(&mut successor.group, file.group.clone());
-        self.groups.entry(own_group.clone()).or_default().retain(|other| *other != archive);
+        let former_group = std::mem::replace(&mut successor.group, file.group.clone());
+        self.groups.entry(former_group.clone()).or_default().retain(|other| *other != archive);
 
         let group = self.groups.entry(file.group.clone()).or_default();
-        group.insert(group.iter().position(|other| *other == inode).unwrap_or(0), archive);
+        let index_of_file = group.iter().position(|other| *other == inode).unwrap_or(0);
+        group.insert(index_of_file, archive);
         self.unresolved.insert(archive, RETRY_AT_ONCE);
-        self.close_file(inode, ipc::EVICTED, false, sink, now);
-        self.sort_group(&own_group, now);
+        let is_ended = false;
+        self.close_file(inode, ipc::EVICTED, is_ended, sink, now);
+        self.sort_group(&former_group, now);
     }
+}
+
+/// Compares the hashes of the last bytes. Fails with `WouldBlock` until [`super::resume`] has examined the archive.
+fn has_same_end(archive: &TailedFile, file: &TailedFile) -> io::Result<bool> {
+    let examined = archive.compressed.as_ref().and_then(Compressed::surveyed).ok_or(ErrorKind::WouldBlock)?;
+    if examined.is_damaged {
+        return Ok(false);
+    }
+    let end_hash = file.tail_at(file.size())?;
+    Ok(examined.tails.get(&file.size()) == Some(&end_hash))
+}
+
+fn has_same_first_line(archive: &mut TailedFile, file: &mut TailedFile) -> io::Result<bool> {
+    // `|_| false` makes `head` skip leading NUL bytes, whatever the stored positions say.
+    let first_line = match &file.stream {
+        Some(stream) => stream.head.line.clone(),
+        None => file.head(|_| false)?.line,
+    };
+    Ok(archive.head(|_| false)?.line == first_line)
 }
 
 #[cfg(test)]

@@ -90,6 +90,34 @@ enum Original<'a> {
     Gone,
 }
 
+/// The result of comparing a possible copy with an original that is open.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Comparison {
+    /// The original is deleted or is an archive, so it is closed once it has been read.
+    OriginalEnds,
+    /// The original has new content, and its position has yet to be retired.
+    OriginalRewritten,
+    /// The file ends with the bytes that the original has at the same offset.
+    Prefix,
+    Distinct,
+}
+
+impl Comparison {
+    fn of(file: &TailedFile, original: &TailedFile, survey: &Survey) -> Comparison {
+        if original.is_deleted() || original.compressed.is_some() {
+            return Comparison::OriginalEnds;
+        }
+
+        // The tail is read first, so that a truncation which has changed it is noticed below.
+        let is_prefix = original.tail_at(survey.size).is_ok_and(|tail| survey.tails.get(&survey.size) == Some(&tail));
+        if original.is_rewritten().unwrap_or(false) {
+            return Comparison::OriginalRewritten;
+        }
+        // With the same path, the original was renamed and this is its successor.
+        if is_prefix && original.path != file.path { Comparison::Prefix } else { Comparison::Distinct }
+    }
+}
+
 /// What has been found out about a file, from which its position is chosen.
 struct Findings {
     head: Head,
@@ -277,12 +305,13 @@ impl OpenFiles {
     /// Decides whether carriage returns end the lines of a file. Returns `false` if the file has to wait.
     fn decide_line_ends(&mut self, inode: Inode, head: &mut Head, now: Now) -> io::Result<bool> {
         let Some(file) = self.open.get_mut(&inode) else { return Ok(false) };
-        if self.places[file.place].is_plain() && (head.utf16.is_some() || !head.line.ends_with(b"\n")) {
+        let may_lack_line_feeds = head.utf16.is_some() || !head.line.ends_with(b"\n");
+        if self.places[file.place].is_plain() && may_lack_line_feeds {
             let sample = file.sample()?;
             head.has_cr_line_ends = has_cr_line_ends(head.utf16, &sample, file.writer == Writer::Open);
             if head.has_cr_line_ends {
                 // A line feed may still follow and show that this is a progress bar.
-                let is_settled = quiet_ms(file, now) >= LINE_QUIET_MS || age_ms(file, now) >= CR_WAIT_MS;
+                let is_settled = quiet_ms(file, now) >= LINE_QUIET_MS || known_for_ms(file, now) >= CR_WAIT_MS;
                 return Ok(is_settled || sample.len() == CHUNK_BYTES || file.compressed.is_some());
             }
         }
@@ -389,7 +418,7 @@ impl OpenFiles {
         if others.is_empty() || survey.size == 0 {
             return Verdict::New;
         }
-        if !self.is_of_container(file) && age_ms(file, now) < SETTLE_MS {
+        if !self.is_of_container(file) && known_for_ms(file, now) < SETTLE_MS {
             return Verdict::Wait;
         }
 
@@ -425,7 +454,7 @@ impl OpenFiles {
         }
     }
 
-    /// Compares a file with one that is being read. Returns `None` if it is not a copy of that file.
+    /// Compares a file with one that is being read. Returns `None` if that file does not decide the verdict.
     fn compare_open(
         &self,
         file: &TailedFile,
@@ -437,26 +466,23 @@ impl OpenFiles {
         // A container's other open files wait for this one, so it cannot wait for them.
         let can_wait = !self.is_of_container(file);
         let is_related = is_related(file, position, now);
-        if original.is_deleted() || original.compressed.is_some() {
-            return if can_wait && is_related { Some(Verdict::Wait) } else { None };
-        }
-
-        let is_prefix = original.tail_at(survey.size).is_ok_and(|tail| survey.tails.get(&survey.size) == Some(&tail));
-        if original.is_rewritten().unwrap_or(false) {
-            return if can_wait { Some(Verdict::Wait) } else { None };
-        }
-        // With the same path, the original was renamed and this is its successor.
-        if !is_prefix || original.path == file.path {
-            return None;
-        }
-
         let is_growing = now.mono.saturating_sub(file.changed_at) < SETTLE_MS;
-        if is_related {
-            let must_wait = can_wait && (is_growing || position.end < survey.size);
-            return Some(if must_wait { Verdict::Wait } else { Verdict::Duplicate });
+        let comparison = Comparison::of(file, original, survey);
+
+        let is_worth_waiting = match comparison {
+            // The original is about to give up its position, which a copy can then take over.
+            Comparison::OriginalEnds => is_related,
+            Comparison::OriginalRewritten => true,
+            // Until its bytes are durable, the copy is needed in case the original is truncated.
+            Comparison::Prefix if is_related => is_growing || position.end < survey.size,
+            // The evidence of rotation may still come, if the original is truncated after the copying.
+            Comparison::Prefix => is_growing && known_for_ms(file, now) < COPYING_MS,
+            Comparison::Distinct => false,
+        };
+        if can_wait && is_worth_waiting {
+            return Some(Verdict::Wait);
         }
-        let may_be_copying = is_growing && age_ms(file, now) < COPYING_MS;
-        if can_wait && may_be_copying { Some(Verdict::Wait) } else { None }
+        if comparison == Comparison::Prefix && is_related { Some(Verdict::Duplicate) } else { None }
     }
 
     /// Continues reading at the position `key`, if there is anything to read.
@@ -464,21 +490,11 @@ impl OpenFiles {
         let Findings { head, keys, survey, .. } = findings;
         let Some(mut position) = self.positions.get(&key).cloned() else { return };
         let file = &self.open[&inode];
-        if position.highest_read > survey.size {
-            // The file is a copy that lacks the end of its original. The gateway may have bytes at those offsets, so
-            // the position must no longer fit if this file grows.
-            position.highest_read = survey.size;
-            position.is_copy = true;
-            position.end = position.end.min(survey.size);
-            position.sent_end = position.sent_end.min(survey.size);
-        }
+        fit_to_file(&mut position, &survey);
+        let tail = surveyed_tail(&survey, position.sent_end);
+        let is_over = position.ended;
 
-        let tail_at = |offset| survey.tails.get(&offset).copied().unwrap_or_else(|| tail_hash(b""));
-        let tail = tail_at(position.sent_end);
-        let is_over = position.ended && position.end == survey.size;
-        position.tail = Some(tail_at(position.highest_read));
         position.content = Some(keys.content);
-        position.ended = is_over;
         position.path = file.path.clone();
         position.seen = now.wall_s();
         position.truncated = None;
@@ -517,6 +533,25 @@ impl OpenFiles {
         self.unacked.moved(&position, to);
         self.positions.put(to, position);
     }
+}
+
+/// Makes a position describe the surveyed file, which may be shorter or longer than the one that it was stored for.
+fn fit_to_file(position: &mut FilePosition, survey: &Survey) {
+    if position.highest_read > survey.size {
+        // The file is a copy that lacks the end of its original. The gateway may have bytes at those offsets, so
+        // the position must no longer fit if this file grows.
+        position.highest_read = survey.size;
+        position.is_copy = true;
+        position.end = position.end.min(survey.size);
+        position.sent_end = position.sent_end.min(survey.size);
+    }
+
+    position.tail = Some(surveyed_tail(survey, position.highest_read));
+    position.ended = position.ended && position.end == survey.size;
+}
+
+fn surveyed_tail(survey: &Survey, offset: u64) -> u64 {
+    survey.tails.get(&offset).copied().unwrap_or_else(|| tail_hash(b""))
 }
 
 /// Decides whether a file continues one of these positions, whose own files are gone or were rewritten.
@@ -558,7 +593,7 @@ fn is_related(file: &TailedFile, other: &FilePosition, now: Now) -> bool {
 }
 
 /// Returns the time since the file's content was first seen.
-fn age_ms(file: &TailedFile, now: Now) -> u64 {
+fn known_for_ms(file: &TailedFile, now: Now) -> u64 {
     now.mono.saturating_sub(file.new_since.unwrap_or(now.mono))
 }
 
