@@ -136,20 +136,25 @@ enum Queue {
 struct OccupiedQueues {
     /// The offset and the place of the last entry.
     place: (u64, u64),
+    /// The queues of the entries at that place. Those of the last entry begin at the index `last_entry_from`.
     at_place: Vec<Queue>,
+    last_entry_from: usize,
     before_place: HashSet<Queue>,
 }
 
 impl OccupiedQueues {
-    /// Adds the next entry of the backlog, and returns whether it is waiting and an earlier one blocks it.
-    fn add(&mut self, key: BacklogKey, state: EntryState, queues: impl Iterator<Item = Queue>) -> bool {
+    /// Adds the next entry of the backlog.
+    fn add(&mut self, key: BacklogKey, queues: impl Iterator<Item = Queue>) {
         if self.place != (key.offset, key.place) {
             self.place = (key.offset, key.place);
             self.before_place.extend(self.at_place.drain(..));
         }
-        let own_from = self.at_place.len();
+        self.last_entry_from = self.at_place.len();
         self.at_place.extend(queues);
-        !state.is_in_flight() && self.at_place[own_from..].iter().any(|queue| self.before_place.contains(queue))
+    }
+
+    fn blocks_last_entry(&self) -> bool {
+        self.at_place[self.last_entry_from..].iter().any(|queue| self.before_place.contains(queue))
     }
 }
 
@@ -336,8 +341,8 @@ impl<R: Request> Engine<R> {
             return self.send(request, Purpose::Entry(key), slot, retries, now);
         }
 
-        match self.trial_at(now) {
-            Some(at) if at <= now => self.trial(now).unwrap_or(Next::Wait(wake)),
+        match self.next_trial_at(now) {
+            Some(at) if at <= now => self.send_trial(now).unwrap_or(Next::Wait(wake)),
             Some(at) => Next::Wait(Some(wake.map_or(at, |wake| at.min(wake)))),
             None => Next::Wait(wake),
         }
@@ -362,11 +367,11 @@ impl<R: Request> Engine<R> {
         let mut occupied = OccupiedQueues::default();
         let mut blocked_entries = 0;
         for (key, entry) in &self.backlog.entries {
-            let is_blocked = occupied.add(*key, entry.state, self.queues(entry));
+            occupied.add(*key, self.queues(entry));
             if entry.state.is_in_flight() {
                 continue;
             }
-            if is_blocked {
+            if occupied.blocks_last_entry() {
                 blocked_entries += 1;
                 if blocked_entries >= BLOCKED_MAX && !is_isolating {
                     break;
@@ -455,7 +460,7 @@ impl<R: Request> Engine<R> {
     }
 
     /// Returns when the next trial is due, if one is needed.
-    fn trial_at(&self, now: Instant) -> Option<Instant> {
+    fn next_trial_at(&self, now: Instant) -> Option<Instant> {
         let Health { is_down, awaits_proof, trial_at, succeeded_at, .. } = self.health;
         let is_needed = is_down || awaits_proof;
         if !is_needed || self.in_flight[Slot::Trial as usize] > 0 {
@@ -479,7 +484,7 @@ impl<R: Request> Engine<R> {
     }
 
     /// Sends a control if one is due and allowed, and otherwise one record of the backlog, if any may be sent.
-    fn trial(&mut self, now: Instant) -> Option<Next<R>> {
+    fn send_trial(&mut self, now: Instant) -> Option<Next<R>> {
         let Health { trials, last_failure, .. } = self.health;
         // A repeated record may be stored twice, so that is the last resort unless the destination ignores duplicates.
         let may_repeat = self.options.is_idempotent || !self.has_capacity();
@@ -499,8 +504,10 @@ impl<R: Request> Engine<R> {
     fn is_control_due(&self, now: Instant) -> bool {
         let Health { is_down, trials, last_failure, .. } = self.health;
         if !is_down {
+            // Only a proof is missing, so controls alternate with records of the backlog.
             trials % 2 == 0
         } else if last_failure == Failure::Unreachable {
+            // The records cannot be the cause, so a control would show no more than any other trial.
             false
         } else if last_failure.is_transient() && !self.knows_failing_source(now) {
             (trials + 1).is_multiple_of(CONTROL_EVERY_TRANSIENT)

@@ -1,4 +1,8 @@
 //! Tracks whether the destination is up, how long to pause, and the allowed concurrency and size of requests.
+//!
+//! [`Serials`] numbers the requests in the order of sending, and [`Noise`] estimates the share of them that fail by
+//! chance. A *suspect* is a request that has failed more often than that. The *proof* that its records are the cause
+//! is that other requests are accepted between its failures.
 
 use crate::backoff::hinted;
 use crate::evidence::{Noise, Serials};
@@ -104,6 +108,7 @@ impl Health {
 
     /// Records that request number `serial` was accepted after it had failed `failures` times.
     pub(crate) fn accepted(&mut self, serial: u64, failures: u32, now: Instant) {
+        // This comes first, so that the request that ends an outage leaves the concurrency at one.
         self.concurrency = self.concurrency.saturating_mul(2);
         self.works(now);
         self.serials.accepted = self.serials.accepted.max(serial);

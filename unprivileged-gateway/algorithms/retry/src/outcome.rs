@@ -9,6 +9,10 @@
 //! - A failure is *general* if the response names a limit for all records, so that none of them is to blame.
 //! - A source's *budget* limits the requests that its searches add. Its *credit* limits the rate of its failures.
 //! - A *group* holds the requests of an isolated source, and *noise* is the share of requests that fail by chance.
+//! - To *sample* a request is to send some of its series one by one, which shows whether all of them fail.
+//!
+//! For example, a request with the records A and B of one source keeps failing while others are accepted. It becomes a
+//! suspect, and is isolated and split. A is then stored. B is retried until its failures are proof, and is rejected.
 //!
 //! A function that returns `Option<(R, Fate)>` either settles its entry, or puts it or its parts back into the backlog.
 
@@ -69,27 +73,39 @@ struct Attempt {
 /// A response that is not a success.
 #[derive(Clone, Copy)]
 struct Response {
-    /// The failure, or `None` for [`Verdict::Invalid`].
-    failed: Option<Failed>,
+    kind: ResponseKind,
     attempt: Attempt,
+}
+
+#[derive(Clone, Copy)]
+enum ResponseKind {
+    /// See [`Verdict::Invalid`].
+    Invalid,
+    Failed(Failed),
 }
 
 impl Response {
     /// Whether the destination itself calls some records invalid, so that no proof is needed.
     fn blames_records(self) -> bool {
-        self.failed.is_none()
+        matches!(self.kind, ResponseKind::Invalid)
     }
 
     fn failure(self) -> Option<Failure> {
-        self.failed.map(|failed| failed.failure)
+        match self.kind {
+            ResponseKind::Invalid => None,
+            ResponseKind::Failed(failed) => Some(failed.failure),
+        }
     }
 
     fn is_general(self) -> bool {
-        self.failed.is_some_and(|failed| failed.is_general)
+        matches!(self.kind, ResponseKind::Failed(Failed { is_general: true, .. }))
     }
 
     fn hash(self) -> u64 {
-        self.failed.map_or(0, |failed| failed.response)
+        match self.kind {
+            ResponseKind::Invalid => 0,
+            ResponseKind::Failed(failed) => failed.response,
+        }
     }
 }
 
@@ -102,6 +118,11 @@ struct SearchState {
     is_budget_spent: bool,
     /// Whether further splitting is pointless or can no longer be paid for.
     is_over: bool,
+}
+
+/// Returns the source of the first record. A request that lists no records counts as source 0.
+fn first_source(records: &[Record]) -> u64 {
+    records.first().map_or(0, |record| record.source)
 }
 
 /// Whether a request may have failed for its size, so that smaller ones are worth trying.
@@ -318,7 +339,7 @@ impl<R: Request> Engine<R> {
             self.health.works(now);
         }
 
-        let response = Response { failed: None, attempt };
+        let response = Response { kind: ResponseKind::Invalid, attempt };
         if attempt.is_withdrawn {
             return self.put_back(key, entry, response);
         }
@@ -343,7 +364,7 @@ impl<R: Request> Engine<R> {
         attempt: Attempt,
         now: Instant,
     ) -> Option<(R, Fate)> {
-        let response = Response { failed: Some(failed), attempt };
+        let response = Response { kind: ResponseKind::Failed(failed), attempt };
         // A trial only tests the destination, so its failure begins no search.
         if attempt.is_trial {
             self.health.trial_failed(failed, now, &mut self.rng);
@@ -406,7 +427,8 @@ impl<R: Request> Engine<R> {
         // The failure may be chance. Listing records is slow, and only the retry of an isolated entry needs them.
         let records = if entry.group.is_some() { entry.request.records() } else { Vec::new() };
         self.charge_group(&mut entry, response, now);
-        self.take_step(key, entry, Step::Retry, &records, response, now)
+        self.schedule_retry(key, entry, &records, response, now);
+        None
     }
 
     /// Whether the records of an entry are a likelier cause of its latest failure than chance.
@@ -440,7 +462,7 @@ impl<R: Request> Engine<R> {
         self.take_step(key, entry, step, &records, response, now)
     }
 
-    /// Carries out a step, and pays for its further requests from the source's budget if the cause is known.
+    /// Carries out the step that [`Engine::decide`] has chosen.
     fn take_step(
         &mut self,
         key: BacklogKey,
@@ -460,39 +482,80 @@ impl<R: Request> Engine<R> {
             return None;
         }
 
-        let source = records.first().map_or(0, |record| record.source);
-        let is_sampled = matches!(step, Step::Split) && self.begin_sampling(&entry);
-        let further_requests = match step {
-            Step::Split if is_sampled => SAMPLES.min(records.len()),
-            Step::Split => 2,
-            Step::Retry => 1,
-            Step::Reject | Step::GiveUp => 0,
-        };
-        if entry.group.is_some() && self.is_known_cause(source, response, now) {
-            self.budgets.spend(source, further_requests, now);
-        }
-
         match step {
+            Step::Retry => {
+                self.schedule_retry(key, entry, records, response, now);
+                None
+            }
+            Step::Split => {
+                self.split_suspect(key, entry, records, response, now);
+                None
+            }
             Step::Reject => {
-                self.precedents.add(source, response.hash(), now);
-                return Some((entry.request, Fate::Rejected));
+                self.end_search(&entry, records, response, now);
+                Some((entry.request, Fate::Rejected))
             }
             Step::GiveUp => {
-                self.precedents.add(source, response.hash(), now);
+                self.end_search(&entry, records, response, now);
                 self.suspect_series(&mut entry, records, now);
-                return Some((entry.request, Fate::Unconfirmed));
-            }
-            Step::Split if is_sampled => self.backlog.insert_samples(key, entry, records),
-            Step::Split => self.backlog.insert_halves(key, entry, records),
-            Step::Retry => {
-                if entry.is_suspect() || self.relies_on_control {
-                    self.health.awaits_proof = true;
-                }
-                entry.state = self.state_until_retry(&entry, response, now);
-                self.backlog.insert(key, entry);
+                Some((entry.request, Fate::Unconfirmed))
             }
         }
-        None
+    }
+
+    fn schedule_retry(
+        &mut self,
+        key: BacklogKey,
+        mut entry: Entry<R>,
+        records: &[Record],
+        response: Response,
+        now: Instant,
+    ) {
+        self.pay_for_requests(1, &entry, records, response, now);
+        if entry.is_suspect() || self.relies_on_control {
+            self.health.awaits_proof = true;
+        }
+        entry.state = self.state_until_retry(&entry, response, now);
+        self.backlog.insert(key, entry);
+    }
+
+    fn split_suspect(
+        &mut self,
+        key: BacklogKey,
+        entry: Entry<R>,
+        records: &[Record],
+        response: Response,
+        now: Instant,
+    ) {
+        let is_sampled = self.begin_sampling(&entry);
+        if is_sampled {
+            self.pay_for_requests(SAMPLES.min(records.len()), &entry, records, response, now);
+            self.backlog.insert_samples(key, entry, records);
+        } else {
+            self.pay_for_requests(2, &entry, records, response, now);
+            self.backlog.insert_halves(key, entry, records);
+        }
+    }
+
+    /// Ends the search of an entry without a further request, and makes the response a precedent for its source.
+    fn end_search(&mut self, entry: &Entry<R>, records: &[Record], response: Response, now: Instant) {
+        self.pay_for_requests(0, entry, records, response, now);
+        self.precedents.add(first_source(records), response.hash(), now);
+    }
+
+    /// Takes `count` further requests from the budget of an isolated source that is known to cause the response.
+    fn pay_for_requests(
+        &mut self,
+        count: usize,
+        entry: &Entry<R>,
+        records: &[Record],
+        response: Response,
+        now: Instant,
+    ) {
+        let source = first_source(records);
+        if entry.group.is_some() && self.is_known_cause(source, response, now) {
+            self.budgets.spend(source, count, now);
+        }
     }
 
     /// Divides a request into the series that have failed alone and the others, if it has both.
@@ -556,8 +619,12 @@ impl<R: Request> Engine<R> {
 
     /// Whether the records of a source are known to cause this response. Only then does their search have a budget.
     fn is_known_cause(&self, source: u64, response: Response, now: Instant) -> bool {
-        let Some(failure) = response.failure() else { return true };
-        !failure.is_transient() && self.precedents.contains(source, response.hash(), now)
+        match response.kind {
+            ResponseKind::Invalid => true,
+            ResponseKind::Failed(failed) => {
+                !failed.failure.is_transient() && self.precedents.contains(source, response.hash(), now)
+            }
+        }
     }
 
     fn is_budget_spent(&self, source: u64, response: Response, now: Instant) -> bool {
@@ -593,7 +660,7 @@ impl<R: Request> Engine<R> {
 
     fn search_state(&self, group: &IsolatedGroup, records: &[Record], response: Response, now: Instant) -> SearchState {
         let is_overdue = response.attempt.is_overdue;
-        let source = records.first().map_or(0, |record| record.source);
+        let source = first_source(records);
         let fails_entirely =
             group.fails_with_all(records, &self.health.noise, now) && (is_overdue || response.blames_records());
         let lacks_credit_or_room =
@@ -651,31 +718,37 @@ impl<R: Request> Engine<R> {
     /// Returns the state in which a failed entry waits for its next attempt. One that pauses is retried at `soon` if
     /// another request is accepted meanwhile, and otherwise at `due`.
     fn state_until_retry(&mut self, entry: &Entry<R>, response: Response, now: Instant) -> EntryState {
-        let Some(failed) = response.failed else { return EntryState::Ready };
+        let ResponseKind::Failed(failed) = response.kind else { return EntryState::Ready };
         if let Some(pause) = requested_pause(failed.retry_after, &mut self.rng) {
             return EntryState::Pausing { soon: now + pause, due: now + pause };
         }
 
-        let is_limited = failed.failure == Failure::Limited;
+        let due = self.pause_if_nothing_is_accepted(entry, failed.failure);
+        if is_in_unpaused_run(entry, failed.failure) {
+            return EntryState::Ready;
+        }
+        let soon = self.pause_if_others_are_accepted(entry, failed.failure);
+        EntryState::Pausing { soon: now + soon, due: now + due.max(soon) }
+    }
+
+    fn pause_if_nothing_is_accepted(&mut self, entry: &Entry<R>, failure: Failure) -> Duration {
         let first_pause = if entry.is_explained() && self.health.noise.explains(entry.failures.count) {
             WORKING_FOR
-        } else if is_limited {
+        } else if failure == Failure::Limited {
             FIRST_PAUSE
         } else {
             QUICK_PAUSE
         };
-        let due = backoff(first_pause, entry.failures.unconfirmed, &mut self.rng);
-        if is_in_unpaused_run(entry, failed.failure) {
-            return EntryState::Ready;
-        }
+        backoff(first_pause, entry.failures.unconfirmed, &mut self.rng)
+    }
 
-        // An entry that is still retried after its proof is complete backs off even while others are accepted.
+    /// The pause is short while each failure adds to the proof. It grows once the proof is complete.
+    fn pause_if_others_are_accepted(&mut self, entry: &Entry<R>, failure: Failure) -> Duration {
         let beyond_proof = entry.failures.confirmed.saturating_sub(self.health.noise.proof_without_precedent());
-        let soon = if is_limited || beyond_proof > 0 {
+        if failure == Failure::Limited || beyond_proof > 0 {
             backoff(FIRST_PAUSE, beyond_proof, &mut self.rng)
         } else {
             QUICK_PAUSE.mul_f64(2.0 * self.rng.f64())
-        };
-        EntryState::Pausing { soon: now + soon, due: now + due.max(soon) }
+        }
     }
 }
