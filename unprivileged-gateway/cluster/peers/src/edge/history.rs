@@ -55,29 +55,46 @@ impl HistorySender<'_> {
         histories: &mut [History],
         until: Instant,
     ) -> Result<(), HistoryError> {
-        let HistorySender { cluster_auth, store, name } = *self;
-        let attempt: u64 = fastrand::u64(..);
-        let node = |shard: usize| {
-            let identity = format!("{} hands over history {attempt}", store.directory().node().of_shard(shard));
-            NodeId(xxhash_rust::xxh3::xxh3_128(identity.as_bytes()).to_le_bytes())
-        };
-        let connect = |shard| ShardConnection::connect(at, cluster_auth, store, node(shard), name);
-        let shards = timeout_at(until, try_join_all((0..store.shard_count()).map(connect))).await;
-        let shards = shards.map_err(|_| HistoryError::TimedOut)??;
-
-        let result = if shards.iter().all(|shard| shard.takes_history) {
-            let epoch = store.directory().epoch();
-            let streams =
-                histories.iter_mut().map(|history| send_wal(&shards[history.shard].connection, epoch, history));
-            match timeout_at(until, join_all(streams)).await {
-                Ok(results) => results.into_iter().collect(),
-                Err(_) => Err(HistoryError::TimedOut),
-            }
-        } else {
-            Err(HistoryError::OlderVersion)
-        };
+        let shards = self.connect_shards(at, until).await?;
+        let result = self.send_wals(&shards, histories, until).await;
         join_all(shards.into_iter().map(|shard| shard.finish(None))).await;
         result
+    }
+
+    async fn connect_shards(&self, at: SocketAddr, until: Instant) -> Result<Vec<ShardConnection>, HistoryError> {
+        let attempt = fastrand::u64(..);
+        let handshakes = (0..self.store.shard_count()).map(|shard| {
+            ShardConnection::connect(at, self.cluster_auth, self.store, self.node_id(shard, attempt), self.name)
+        });
+        match timeout_at(until, try_join_all(handshakes)).await {
+            Ok(connected) => connected.map_err(HistoryError::Handshake),
+            Err(_) => Err(HistoryError::TimedOut),
+        }
+    }
+
+    /// Returns the ID of a shard's connection. It differs for each attempt, because each numbers the frames anew.
+    fn node_id(&self, shard: usize, attempt: u64) -> NodeId {
+        let identity = format!("{} hands over history {attempt}", self.store.directory().node().of_shard(shard));
+        NodeId(xxhash_rust::xxh3::xxh3_128(identity.as_bytes()).to_le_bytes())
+    }
+
+    /// Sends all WALs concurrently. The failure of one does not stop the others.
+    async fn send_wals(
+        &self,
+        shards: &[ShardConnection],
+        histories: &mut [History],
+        until: Instant,
+    ) -> Result<(), HistoryError> {
+        if !shards.iter().all(|shard| shard.takes_history) {
+            return Err(HistoryError::OlderVersion);
+        }
+
+        let epoch = self.store.directory().epoch();
+        let streams = histories.iter_mut().map(|history| send_wal(&shards[history.shard].connection, epoch, history));
+        match timeout_at(until, join_all(streams)).await {
+            Ok(results) => results.into_iter().collect(),
+            Err(_) => Err(HistoryError::TimedOut),
+        }
     }
 }
 

@@ -11,6 +11,7 @@ use crate::query::Queries;
 use crate::wire::{CertificateRequest, Reason, Refused};
 use quinn::Connection;
 use rustls::pki_types::CertificateDer;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use telemetry::unix_ms;
@@ -22,6 +23,7 @@ const TOKEN_REFUSED: &str = "the token is wrong, has expired or has been used, o
 pub(super) const REVOKED: &str = "this edge has been revoked; it needs a new token or a certificate with another name";
 /// The pauses before an edge tries again.
 const AFTER_REFUSAL: Duration = Duration::from_secs(60);
+const AFTER_FAILED_BINDING: Duration = Duration::from_secs(30);
 const AFTER_START: Duration = Duration::from_secs(2);
 const AFTER_REVOCATION: Duration = Duration::from_secs(300);
 
@@ -88,13 +90,21 @@ impl EdgeAccess {
             return Err(refused(Reason::Name, AFTER_REVOCATION, REVOKED.to_owned()));
         }
 
+        let bound = self.bind_to_owner(node, credentials).await;
+        bound.map_err(|why| refused(Reason::Name, AFTER_FAILED_BINDING, why))
+    }
+
+    /// Binds a node to one of the certificate's names. Returns that name, or the reason for a refusal.
+    async fn bind_to_owner(&self, node: NodeId, credentials: &Credentials) -> Result<String, String> {
         let owners = self.shared.owners.clone();
         let registry = self.registry().clone();
         let names = credentials.names.clone();
         // A node may change its owner only if that name was revoked, and no edge has joined under it since.
-        let admit = move || owners.admit(node, &names, &|owner| registry.is_vacated(owner)).map_err(|e| e.to_string());
-        let admitted = tokio::task::spawn_blocking(admit).await.unwrap_or_else(|error| Err(error.to_string()));
-        admitted.map_err(|why| refused(Reason::Name, AFTER_REFUSAL / 2, why))
+        let task = tokio::task::spawn_blocking(move || owners.admit(node, &names, &|owner| registry.is_vacated(owner)));
+        match task.await {
+            Ok(admitted) => admitted.map_err(|error| error.to_string()),
+            Err(task_error) => Err(task_error.to_string()),
+        }
     }
 
     /// Returns the first certificate of an edge, once all members that respond know that its token is used.
@@ -103,27 +113,27 @@ impl EdgeAccess {
         let Some(authority) = &self.trust.authority else {
             return Err(refused(Reason::Name, AFTER_REFUSAL, "it has no `receive.edge.join`".to_owned()));
         };
-        let deny = |name: &str, why: &dyn std::fmt::Display| {
-            tracing::warn!(%address, name, %why, "refused to let an edge join");
-            refused(Reason::Name, AFTER_REFUSAL, TOKEN_REFUSED.to_owned())
-        };
 
-        let token = authority.verify(&request.token, unix_ms()).map_err(|why| deny("", &why))?;
+        let token = authority.verify(&request.token, unix_ms()).map_err(|why| deny_join(address, "", &why))?;
         let name = &token.name;
+        // The certificate is made before the claim, so that a failure to issue it does not use up the token.
         let certificate = authority.issue(name, token.invited_ms, &request.public_key, unix_ms());
-        let certificate = certificate.map_err(|error| deny(name, &error))?;
+        let certificate = certificate.map_err(|error| deny_join(address, name, &error))?;
 
         self.wait_for_members().await?;
         // A claim binds the token to this edge's key. The other members' claims are fetched first, so that a reused
         // token cannot block the edge that has joined with it at another member.
-        let claim = || self.registry().claim(name, token.invited_ms, &request.public_key);
         self.queries.fetch_edge_decisions().await;
-        claim().map_err(|error| deny(name, &error))?;
+        self.registry()
+            .claim(name, token.invited_ms, &request.public_key)
+            .map_err(|error| deny_join(address, name, &error))?;
         self.queries.publish_edge_decision(name).await.map_err(|error| {
             refused(Reason::Unavailable, AFTER_REFUSAL, format!("it cannot record the token as used: {error}"))
         })?;
         // Check again, because another member may have accepted the same token meanwhile.
-        claim().map_err(|error| deny(name, &error))?;
+        self.registry()
+            .claim(name, token.invited_ms, &request.public_key)
+            .map_err(|error| deny_join(address, name, &error))?;
 
         tracing::info!(%address, name, "an edge has joined");
         Ok(certificate)
@@ -135,4 +145,10 @@ impl EdgeAccess {
         let issued = self.trust.authority.as_ref()?.issue(name, *invited_ms, &request.public_key, unix_ms());
         issued.inspect_err(|error| tracing::warn!(name, %error, "cannot renew the certificate of an edge")).ok()
     }
+}
+
+/// Logs why an edge may not join, and returns a refusal that does not reveal the reason.
+fn deny_join(address: SocketAddr, name: &str, why: &dyn std::fmt::Display) -> Refused {
+    tracing::warn!(%address, name, %why, "refused to let an edge join");
+    refused(Reason::Name, AFTER_REFUSAL, TOKEN_REFUSED.to_owned())
 }
