@@ -6,6 +6,9 @@
 //! If a file's source has a parser, or a stage joins its lines, a record with too many lines or bytes is stored as
 //! several numbered parts. The assembler may pass on the beginning of such a record before it has the rest,
 //! and then marks it as continued.
+//!
+//! One [`RecordStream`] covers up to three *output streams*, whose lines are joined separately: stdout, stderr, and the
+//! lines that name neither.
 
 use crate::Tally;
 use crate::lines::{Draft, FileRules};
@@ -43,9 +46,9 @@ struct Output {
     is_parsed: bool,
     /// Chooses the final time of each record whose parser reads times.
     timeline: Timeline,
-    /// What the parser has learnt from each stream's earlier records, by [`stream_index`].
+    /// What the parser has learnt from each output stream's earlier records, by [`stream_index`].
     histories: [History; 3],
-    /// The continued record of each stream, if it has one.
+    /// The continued record of each output stream, if it has one.
     continued: [Option<Box<Continued>>; 3],
     tally: Tally,
     /// This is `Some` only in a [`RecordStream::traced`] stream.
@@ -57,6 +60,14 @@ struct Output {
 struct Continued {
     parts_written: usize,
     without_text: Record<'static>,
+}
+
+impl Continued {
+    /// Gives the rest of the record the level, the IDs and the labels of its earlier parts.
+    fn pass_fields_to(self, rest: &mut Record<'_>) {
+        let Record { parsed_level, trace_id, span_id, labels, .. } = self.without_text;
+        *rest = Record { parsed_level, trace_id, span_id, labels, ..std::mem::take(rest) };
+    }
 }
 
 /// A position in the source before which all records are complete, with the output that precedes it.
@@ -148,7 +159,7 @@ impl RecordStream {
         self.assembler.end_file(rules.assembly(), clock, &mut Sink::new(&mut self.output, rules));
     }
 
-    /// Completes the records of a stream that is silent while the other one writes.
+    /// Completes the records of an output stream that is silent while the other one writes.
     pub fn release_silent(&mut self, rules: &FileRules<'_>) {
         self.assembler.release_silent(rules.assembly(), &mut Sink::new(&mut self.output, rules));
     }
@@ -207,25 +218,36 @@ impl<'s, 'r> Sink<'s, 'r> {
         self.output.records += 1;
     }
 
-    /// Writes a record as it is, or in parts if it must be split. Returns the number of its parts so far.
+    /// Gives a record that the stages have kept its final time, and writes it.
     #[inline]
-    fn write_within_limits(&mut self, record: &Record<'_>, progress: Progress) -> usize {
-        let Progress { is_first, is_continued, parts_written } = progress;
+    fn write_kept(&mut self, draft: &mut Draft<'_>, progress: &mut Progress) {
+        self.output.is_parsed |= self.has_parser;
+        if draft.wants_time {
+            draft.record.at = self.output.timeline.place(draft.own_time, draft.reference);
+        }
+        self.write_within_limits(&draft.record, progress);
+    }
+
+    /// Writes a record as it is, or in parts if it must be split. Parts are counted in `progress`.
+    #[inline]
+    fn write_within_limits(&mut self, record: &Record<'_>, progress: &mut Progress) {
+        let Progress { is_first, is_continued, parts_written } = *progress;
+        let is_whole_record = is_first && !is_continued;
         let (max_lines, max_bytes) = match self.rules.multiline() {
             Some(multiline) => (multiline.max_lines, multiline.max_bytes),
             None => (usize::MAX, MAX_BYTES as usize),
         };
         if let Some(parser) = self.rules.joining()
-            && (!is_first || is_continued || exceeds(&record.text, max_lines, max_bytes))
+            && (!is_whole_record || exceeds(&record.text, max_lines, max_bytes))
         {
             // A record that is split counts as one failure, however many parts follow.
             if is_first {
                 self.output.tally.fail(parser.name(), Failure::Limit);
             }
-            return self.write_parts(record, parts_written, max_lines, max_bytes);
+            progress.parts_written = self.write_parts(record, parts_written, max_lines, max_bytes);
+        } else {
+            self.write(record);
         }
-        self.write(record);
-        parts_written
     }
 
     /// Notes the result for a record if the stream is traced. Its parts follow the first `stored_before` bytes.
@@ -251,18 +273,11 @@ impl<'s, 'r> Sink<'s, 'r> {
         let mut rest = &record.text[..];
         let mut number = before;
         loop {
-            // A part ends after `max_lines`, or else with the last line that fits, or else within a line.
-            let window = &rest[..rest.len().min(max_bytes + 1)];
-            let mut line_end = memchr::memchr_iter(b'\n', window).nth(max_lines - 1);
-            if line_end.is_none() && rest.len() > max_bytes {
-                line_end = memchr::memrchr(b'\n', window);
-            }
-            let end = line_end.unwrap_or_else(|| char_boundary(rest, max_bytes));
-
+            let (text, after) = split_first_part(rest, max_lines, max_bytes);
+            rest = after;
             number += 1;
-            part.text = Cow::Borrowed(&rest[..end]);
+            part.text = Cow::Borrowed(text);
             part.metadata.set(PART.as_bytes(), itoa::Buffer::new().format(number).as_bytes());
-            rest = if line_end.is_some() { &rest[end + 1..] } else { &rest[end..] };
             part.cut = record.cut && rest.is_empty();
             self.write(&part);
             if rest.is_empty() {
@@ -272,6 +287,20 @@ impl<'s, 'r> Sink<'s, 'r> {
             part.at = part.at.saturating_add(1);
             part.metadata = Fields::default();
         }
+    }
+}
+
+/// Returns the first part of a text and the rest, without a line end between them. The part ends after `max_lines`, or
+/// else with the last line that fits, or else within a line.
+fn split_first_part(text: &[u8], max_lines: usize, max_bytes: usize) -> (&[u8], &[u8]) {
+    let window = &text[..text.len().min(max_bytes + 1)];
+    let mut line_end = memchr::memchr_iter(b'\n', window).nth(max_lines - 1);
+    if line_end.is_none() && text.len() > max_bytes {
+        line_end = memchr::memrchr(b'\n', window);
+    }
+    match line_end {
+        Some(end) => (&text[..end], &text[end + 1..]),
+        None => text.split_at(char_boundary(text, max_bytes)),
     }
 }
 
@@ -287,17 +316,13 @@ impl RecordSink for Sink<'_, '_> {
         let index = stream_index(record.stream);
         let mut draft = Draft::new(record, start, output.tally.now);
 
-        // The rest of a long record has the level, the IDs and the labels of its earlier parts.
-        let earlier = output.continued[index].take();
-        let is_first = earlier.is_none();
-        let mut parts_written = 0;
-        if let Some(earlier) = earlier {
-            parts_written = earlier.parts_written;
-            let Record { parsed_level, trace_id, span_id, labels, .. } = earlier.without_text;
-            draft.record = Record { parsed_level, trace_id, span_id, labels, ..std::mem::take(&mut draft.record) };
+        let mut progress = Progress { is_first: true, is_continued, parts_written: 0 };
+        if let Some(earlier) = output.continued[index].take() {
+            progress = Progress { is_first: false, is_continued, parts_written: earlier.parts_written };
+            earlier.pass_fields_to(&mut draft.record);
         }
         // The next part inherits this level. It is read now, because the stages may change the text.
-        let level = if is_continued { draft.record.level() } else { None };
+        let level_before_stages = if is_continued { draft.record.level() } else { None };
 
         draft.history = output.histories[index];
         let is_kept = self.rules.apply(&mut draft, &mut output.tally);
@@ -305,18 +330,15 @@ impl RecordSink for Sink<'_, '_> {
 
         let stored_before = output.stored.len();
         if is_kept {
-            output.is_parsed |= self.has_parser;
-            if draft.wants_time {
-                draft.record.at = output.timeline.place(draft.own_time, draft.reference);
-            }
-            parts_written = self.write_within_limits(&draft.record, Progress { is_first, is_continued, parts_written });
+            self.write_kept(&mut draft, &mut progress);
         }
         self.trace(&draft, stored_before, is_kept);
 
         if is_continued {
-            let parsed_level = draft.record.parsed_level.or(level);
+            let parsed_level = draft.record.parsed_level.or(level_before_stages);
             let without_text = Record { text: Cow::Borrowed(&[]), parsed_level, ..draft.record }.into_owned();
-            self.output.continued[index] = Some(Box::new(Continued { parts_written, without_text }));
+            let continued = Continued { parts_written: progress.parts_written, without_text };
+            self.output.continued[index] = Some(Box::new(continued));
         }
     }
 

@@ -1,6 +1,9 @@
 //! Shows a text as a person reads it, so that escapes and colour codes cannot hide a secret from an expression.
 //!
 //! The escapes are those of JSON at any depth of quoting, `\xHH`, and the `%HH` of URLs.
+//!
+//! The *written* text `a%3Db` has the *readable* text `a=b`. [`Origins`] maps a match in the latter back to the former,
+//! for example the `=` at `1..2` to `1..4`.
 
 use model::hex;
 use std::ops::Range;
@@ -72,20 +75,37 @@ fn walk(text: &[u8], colours: Colours, mut part: impl FnMut(&[u8], Range<usize>)
     while at < text.len() {
         let rest = &text[at..];
         let mut buffer = [0; 4];
-        let (bytes, len): (&[u8], usize) = match (memchr::memchr3(b'\\', b'%', ESCAPE, rest), colour_len(rest)) {
-            (None, _) => (rest, rest.len()),
-            (Some(plain @ 1..), _) => (&rest[..plain], plain),
-            (_, len @ 1..) => (if colours == Colours::Removed { b"" } else { b" " }, len),
-            _ => match escape(rest) {
-                (Decoded::Character(character), len) => (character.encode_utf8(&mut buffer).as_bytes(), len),
-                (Decoded::Byte(byte), len) => (&[byte], len),
-                (Decoded::NoEscape, len) => (&rest[..len], len),
-            },
-        };
+        let (bytes, len) = first_part(rest, colours, &mut buffer);
         if !bytes.is_empty() {
             part(bytes, at..at + len);
         }
         at += len;
+    }
+}
+
+/// Reads the plain text, colour code or escape at the start of a text. Returns its readable bytes and its written
+/// length. `buffer` holds the bytes of a decoded escape.
+#[inline]
+fn first_part<'a>(text: &'a [u8], colours: Colours, buffer: &'a mut [u8; 4]) -> (&'a [u8], usize) {
+    let plain_len = memchr::memchr3(b'\\', b'%', ESCAPE, text).unwrap_or(text.len());
+    if plain_len > 0 {
+        return (&text[..plain_len], plain_len);
+    }
+
+    let code_len = colour_len(text);
+    if code_len > 0 {
+        let replacement = if colours == Colours::Removed { "" } else { " " };
+        return (replacement.as_bytes(), code_len);
+    }
+
+    let (decoded, len) = escape(text);
+    match decoded {
+        Decoded::Character(character) => (character.encode_utf8(buffer).as_bytes(), len),
+        Decoded::Byte(byte) => {
+            buffer[0] = byte;
+            (&buffer[..1], len)
+        }
+        Decoded::NoEscape => (&text[..len], len),
     }
 }
 
