@@ -105,6 +105,9 @@ where
     Ok((body, reader.memory))
 }
 
+/// An HTTP frame with data or trailers, an error of the connection, or `None` at the end of the body.
+type NextFrame<E> = Option<Result<http_body::Frame<Bytes>, E>>;
+
 /// The budget has no capacity for the next chunk, so the body was not polled.
 struct BudgetExhausted;
 
@@ -154,8 +157,23 @@ where
     }
 
     async fn next_chunk(&mut self, expected: Expected) -> Result<Option<Bytes>, RequestError> {
+        let Some(frame) = self.next_frame(expected).await? else { return Ok(None) };
+        let frame =
+            frame.map_err(|error| RequestError::BodyTimeout(format!("failed to read the request body: {error}")))?;
+        // A frame of trailers yields an empty chunk.
+        let data = frame.into_data().unwrap_or_default();
+
+        self.charge(data.len() as u64);
+        if self.is_too_slow() {
+            return Err(self.timeout_error());
+        }
+        Ok(Some(data))
+    }
+
+    /// Waits for the next HTTP frame, and for capacity in the budget if the frame needs it.
+    async fn next_frame(&mut self, expected: Expected) -> Result<NextFrame<B::Error>, RequestError> {
         let Reader { body, memory, taken, .. } = self;
-        let next_frame = poll_fn(|context| {
+        let frame_if_capacity = poll_fn(|context| {
             let is_reserved = memory.permit.bytes() > *taken;
             let needs_capacity = expected == Expected::Data && !is_reserved && !body.is_end_stream();
             if needs_capacity && !memory.permit.poll_capacity(context) {
@@ -165,26 +183,11 @@ where
         });
 
         // While the budget is exhausted, the body is not polled, so flow control holds the sender back.
-        let frame = match timeout(BODY_IDLE, next_frame).await {
-            Err(_) => return Err(self.timeout_error()),
-            Ok(Ok(frame)) => frame,
-            Ok(Err(BudgetExhausted)) => self.frame_after_capacity().await?,
-        };
-
-        let data = match frame {
-            None => return Ok(None),
-            Some(Err(error)) => {
-                return Err(RequestError::BodyTimeout(format!("failed to read the request body: {error}")));
-            }
-            // A frame of trailers yields an empty chunk.
-            Some(Ok(frame)) => frame.into_data().unwrap_or_default(),
-        };
-
-        self.charge(data.len() as u64);
-        if self.is_too_slow() {
-            return Err(self.timeout_error());
+        match timeout(BODY_IDLE, frame_if_capacity).await {
+            Ok(Ok(frame)) => Ok(frame),
+            Ok(Err(BudgetExhausted)) => self.frame_after_capacity().await,
+            Err(_elapsed) => Err(self.timeout_error()),
         }
-        Ok(Some(data))
     }
 
     /// Whether the average rate of the body is below [`BODY_RATE_MIN`].
@@ -194,9 +197,7 @@ where
 
     /// Waits until the budget has capacity, within the request's timeout, and then reads a frame. This is the slow
     /// path.
-    async fn frame_after_capacity(
-        &mut self,
-    ) -> Result<Option<Result<http_body::Frame<Bytes>, B::Error>>, RequestError> {
+    async fn frame_after_capacity(&mut self) -> Result<NextFrame<B::Error>, RequestError> {
         let start = Instant::now();
         let mut memory_timeout: Pin<Box<Sleep>> = Box::pin(sleep(self.memory.max_wait));
         let mut idle_timeout: Pin<Box<Sleep>> = Box::pin(sleep(BODY_IDLE));
@@ -255,51 +256,57 @@ where
     /// `first` holds the bytes that were already read. The caller must have compared a declared length with `max`.
     pub(crate) async fn gather(
         &mut self,
-        mut first: Bytes,
+        first: Bytes,
         declared: Option<usize>,
         max: usize,
     ) -> Result<Bytes, RequestError> {
-        // A body that arrives in one chunk is returned without a copy.
-        if let Some(length) = declared {
-            if first.is_empty() && length > 0 {
-                self.memory.reach(self.reservation_for(length)).await?;
-                first = self.chunk().await?.unwrap_or_default();
-            }
-            if first.len() == length {
-                return Ok(first);
-            }
-        }
-
-        let mut buffer = Vec::with_capacity(declared.unwrap_or(first.len()));
-        buffer.extend_from_slice(&first);
-        drop(first);
-        loop {
-            if let Some(missing) = declared.and_then(|length| length.checked_sub(buffer.len())) {
-                self.memory.reach(self.reservation_for(missing)).await?;
-            }
-            let Some(chunk) = self.chunk().await? else { break };
-            buffer.extend_from_slice(&chunk);
-            if buffer.len() > declared.unwrap_or(max) {
-                return Err(too_long_error(declared, max));
-            }
-            if declared == Some(buffer.len()) {
-                break;
-            }
-        }
-
         match declared {
-            Some(length) if length != buffer.len() => {
-                Err(RequestError::Malformed(format!("the body ended after {} of {length} bytes", buffer.len())))
-            }
-            _ => Ok(Bytes::from(buffer)),
+            Some(length) => self.gather_exactly(first, length).await,
+            None => self.gather_to_end(first, max).await,
         }
     }
-}
 
-/// Returns the error for a body that exceeds its declared length, or `max` if it declares none.
-fn too_long_error(declared: Option<usize>, max: usize) -> RequestError {
-    match declared {
-        Some(length) => RequestError::Malformed(format!("the body exceeds its declared length of {length} bytes")),
-        None => RequestError::TooLarge(format!("the request is larger than {max} bytes; send smaller batches")),
+    /// Reads a body of a declared length, and reserves memory ahead of each chunk.
+    async fn gather_exactly(&mut self, mut first: Bytes, length: usize) -> Result<Bytes, RequestError> {
+        if first.is_empty() && length > 0 {
+            self.memory.reach(self.reservation_for(length)).await?;
+            first = self.chunk().await?.unwrap_or_default();
+        }
+        // A body that arrives in one chunk is returned without a copy.
+        if first.len() == length {
+            return Ok(first);
+        }
+
+        let mut buffer = Vec::with_capacity(length);
+        buffer.extend_from_slice(&first);
+        drop(first);
+        while buffer.len() != length {
+            if let Some(missing) = length.checked_sub(buffer.len()) {
+                self.memory.reach(self.reservation_for(missing)).await?;
+            }
+            let Some(chunk) = self.chunk().await? else {
+                let why = format!("the body ended after {} of {length} bytes", buffer.len());
+                return Err(RequestError::Malformed(why));
+            };
+            buffer.extend_from_slice(&chunk);
+            if buffer.len() > length {
+                return Err(RequestError::Malformed(format!("the body exceeds its declared length of {length} bytes")));
+            }
+        }
+        Ok(Bytes::from(buffer))
+    }
+
+    /// Reads a body of an unknown length, whose chunks are charged as they arrive.
+    async fn gather_to_end(&mut self, first: Bytes, max: usize) -> Result<Bytes, RequestError> {
+        let mut buffer = first.to_vec();
+        drop(first);
+        while let Some(chunk) = self.chunk().await? {
+            buffer.extend_from_slice(&chunk);
+            if buffer.len() > max {
+                let why = format!("the request is larger than {max} bytes; send smaller batches");
+                return Err(RequestError::TooLarge(why));
+            }
+        }
+        Ok(Bytes::from(buffer))
     }
 }

@@ -166,6 +166,7 @@ impl Receiver {
         let (head, body) = request.into_parts();
         let max = self.max_request;
         let coding = protocol::content_coding(&head.headers)?;
+        // `read_whole` is given no coding, because only the first bytes show what `deflate` means.
         let (mut body, mut memory) = read_whole(body, None, max, &self.shared.budget, call).await?;
         if let Some(coding) = coding
             && !body.is_empty()
@@ -179,7 +180,7 @@ impl Receiver {
         if format != Format::Protobuf
             && let Some(encoding) = protocol::other_encoding(&head.headers, &body)
         {
-            // No character has more than three bytes for each one of its source.
+            // This covers the body and its copy in UTF-8, which is at most three times as large.
             memory.reach(4 * body.len() as u64).await?;
             body = encoding.decode_without_bom_handling(&body).0.into_owned().into();
         }

@@ -2,6 +2,10 @@
 //!
 //! Streams with the same labels are merged, because many logging libraries send each entry as a stream of its own.
 //! A *group* holds the entries of such streams, and a *part* is a run of its records that are adjacent in the buffer.
+//! The streams A, B, A thus give two groups, of which the first has two parts.
+//!
+//! The decoder calls [`Writer::begin_stream`], and then for each entry [`Writer::metadata`] before [`Writer::entry`].
+//! Once the capacity is exceeded, the writer is *full*: it writes nothing more, and [`Writer::finish`] has no result.
 
 use super::labels::{LEVEL_NAMES, LabelCache, LabelError, StreamLabels};
 use bytes::Bytes;
@@ -91,7 +95,7 @@ struct Position {
 }
 
 /// The entries with one label set.
-struct StreamEntries {
+struct Group {
     labels: Arc<StreamLabels>,
     parts: Vec<Range<usize>>,
     entries: u32,
@@ -107,7 +111,7 @@ pub(super) struct Writer<'a> {
     /// The estimated memory of the groups and parts, apart from their records in `out`.
     overhead: usize,
     is_full: bool,
-    groups: Vec<StreamEntries>,
+    groups: Vec<Group>,
     /// The index in `groups` for each text of labels.
     by_text: HashMap<&'a [u8], usize>,
     /// The group of the current stream, or the reason why its entries are skipped.
@@ -157,21 +161,22 @@ impl<'a> Writer<'a> {
             self.current = Ok(group);
             return;
         }
+        match self.cache.get(text, parse) {
+            Ok(labels) => self.begin_group(text, labels),
+            Err(error) => self.current = Err(flaw_of_labels(error)),
+        }
+    }
 
-        self.current = match self.cache.get(text, parse) {
-            Ok(labels) => {
-                // The frame has a copy of the labels.
-                self.overhead += FRAME_OVERHEAD_BYTES + 2 * labels.bytes;
-                self.is_full = self.out.len() + self.overhead > self.capacity;
-                self.by_text.insert(text, self.groups.len());
-                self.groups.push(StreamEntries { labels, parts: Vec::new(), entries: 0 });
-                Ok(self.groups.len() - 1)
-            }
-            Err(LabelError::Invalid(why)) => Err((Flaw::InvalidLabels, format!("invalid labels: {why}"))),
-            Err(LabelError::TooLarge) => {
-                Err((Flaw::LabelLimit, format!("the labels have more than {LABELS_BYTES_MAX} bytes")))
-            }
-        };
+    /// Adds the group for labels that are new in this push, and makes it the current one.
+    fn begin_group(&mut self, text: &'a [u8], labels: Arc<StreamLabels>) {
+        // The frame has a copy of the labels.
+        self.overhead += FRAME_OVERHEAD_BYTES + 2 * labels.bytes;
+        self.is_full = self.out.len() + self.overhead > self.capacity;
+
+        let group = self.groups.len();
+        self.by_text.insert(text, group);
+        self.groups.push(Group { labels, parts: Vec::new(), entries: 0 });
+        self.current = Ok(group);
     }
 
     /// Skips a stream whose entries cannot be found. It counts as one entry.
@@ -218,8 +223,11 @@ impl<'a> Writer<'a> {
     #[inline]
     pub(super) fn entry(&mut self, time: SenderTime<'_>, line: &[u8]) {
         self.position.entry += 1;
+        if self.is_full {
+            self.reset_entry();
+            return;
+        }
         match &self.current {
-            _ if self.is_full => {}
             Err((flaw, why)) => count_skipped(&mut self.skipped, Position { entry: 0, ..self.position }, *flaw, why),
             // A stream has no labels if `relabel` has dropped it.
             Ok(group) if self.groups[*group].labels.pairs.is_none() => self.dropped += 1,
@@ -237,8 +245,10 @@ impl<'a> Writer<'a> {
     fn repair_time(&mut self, time: SenderTime<'_>) -> u64 {
         // Loki discards an entry that has the time and the text of another, so each one gets its own nanosecond.
         let receipt = self.received_at + self.written;
+        if self.time == TimeSource::Receipt {
+            return receipt;
+        }
         match time {
-            _ if self.time == TimeSource::Receipt => receipt,
             SenderTime::At(at) if is_possible_time(at, self.received_at) => at,
             SenderTime::At(at) => {
                 self.record.metadata.set(ORIGINAL_TIME, at.to_string().as_bytes());
@@ -305,7 +315,7 @@ impl<'a> Writer<'a> {
         let Writer { out, overhead, groups, dropped, skipped, is_repaired, .. } = self;
         let out = Bytes::from(out);
         let mut streams = Vec::new();
-        for StreamEntries { labels, parts, entries } in groups {
+        for Group { labels, parts, entries } in groups {
             if entries > 0
                 && let Some(labels) = labels.pairs.clone()
             {
@@ -314,6 +324,13 @@ impl<'a> Writer<'a> {
             }
         }
         Some(Decoded { streams, dropped, skipped, is_repaired, bytes: out.len() + overhead })
+    }
+}
+
+fn flaw_of_labels(error: LabelError) -> (Flaw, String) {
+    match error {
+        LabelError::Invalid(why) => (Flaw::InvalidLabels, format!("invalid labels: {why}")),
+        LabelError::TooLarge => (Flaw::LabelLimit, format!("the labels have more than {LABELS_BYTES_MAX} bytes")),
     }
 }
 

@@ -91,17 +91,14 @@ impl<I: FrameSink> ReceiverContext<I> {
         repair: Option<Repair>,
         mut memory: RequestMemory,
     ) -> Result<Accepted, RequestError> {
-        let (kind, request, target) = match signal {
-            Signal::Logs => (FrameKind::OtlpLogs, RequestKind::Logs, MetadataTarget::OtlpLogs),
-            Signal::Traces => (FrameKind::OtlpTraces, RequestKind::Traces, MetadataTarget::OtlpTraces),
-            Signal::Metrics => (FrameKind::OtlpMetrics, RequestKind::Metrics, MetadataTarget::OtlpMetrics),
-            Signal::Profiles => return self.offer_profiles(source, sender, &tenant, &bytes, memory).await,
+        let Some((frame_kind, request_kind, target)) = kinds_of(signal) else {
+            return self.offer_profiles(source, sender, &tenant, &bytes, memory).await;
         };
-        if kind.has_too_many_records(&bytes) {
+        if frame_kind.has_too_many_records(&bytes) {
             return Err(RequestError::TooLarge(TOO_MANY_RECORDS.to_owned()));
         }
         let Validated { items, bytes, repair } =
-            validate(request, bytes, repair, self.max_request, &mut memory).await?;
+            validate(request_kind, bytes, repair, self.max_request, &mut memory).await?;
         let mut accepted = Accepted::default();
         if let Some(repair) = repair {
             // The compressed form lacks the repairs, so it cannot be forwarded.
@@ -115,10 +112,10 @@ impl<I: FrameSink> ReceiverContext<I> {
         let length = bytes.len() as u64;
         memory.shrink_to(length + original.as_ref().map_or(0, |original| original.len() as u64));
         let received_at = now_ns();
-        let found =
-            self.attribute(target, sender, bytes.len(), |finder| enrich::otlp::metadata(finder, signal, &bytes));
-        let RequestMetadata { resources, promoted, missing } =
-            found.await.map_err(|refusal| RequestError::Refused(refusal, items))?;
+        let RequestMetadata { resources, promoted, missing } = self
+            .attribute(target, sender, bytes.len(), |finder| enrich::otlp::metadata(finder, signal, &bytes))
+            .await
+            .map_err(|refusal| RequestError::Refused(refusal, items))?;
         let intake_meta = IntakeMetadata {
             received_at,
             peer: sender.address.to_string(),
@@ -129,7 +126,8 @@ impl<I: FrameSink> ReceiverContext<I> {
             connection,
             ..IntakeMetadata::default()
         };
-        let frame = IncomingFrame { signal, kind, items, intake_meta, body: vec![bytes], source, origin: None };
+        let frame =
+            IncomingFrame { signal, kind: frame_kind, items, intake_meta, body: vec![bytes], source, origin: None };
         match self.intake.accept_compressed(frame, original).await {
             Ok(()) => {
                 self.counters.accepted(source, signal, items, length);
@@ -223,6 +221,17 @@ impl<I: FrameSink> ReceiverContext<I> {
     }
 }
 
+/// Returns how the requests of a signal are stored, validated and attributed. Returns `None` for profiles, which are
+/// converted to pprof instead.
+fn kinds_of(signal: Signal) -> Option<(FrameKind, RequestKind, MetadataTarget)> {
+    match signal {
+        Signal::Logs => Some((FrameKind::OtlpLogs, RequestKind::Logs, MetadataTarget::OtlpLogs)),
+        Signal::Traces => Some((FrameKind::OtlpTraces, RequestKind::Traces, MetadataTarget::OtlpTraces)),
+        Signal::Metrics => Some((FrameKind::OtlpMetrics, RequestKind::Metrics, MetadataTarget::OtlpMetrics)),
+        Signal::Profiles => None,
+    }
+}
+
 fn memory_of_profile(profile: &LabelledProfile) -> usize {
     profile.gzip.capacity() + enrich::profiles::size_of_labels(&profile.labels)
 }
@@ -252,23 +261,23 @@ struct Validated {
 
 /// Validates an export request and counts its records. Defects for which a backend would reject it are repaired.
 async fn validate(
-    request: RequestKind,
+    kind: RequestKind,
     mut bytes: Bytes,
     mut repair: Option<Repair>,
     max: usize,
     memory: &mut RequestMemory,
 ) -> Result<Validated, RequestError> {
-    let mut checked = check(request, &bytes);
+    let mut checked = check(kind, &bytes);
     // `odd_ids` means that a trace or span ID is missing or has a wrong length.
     let is_valid = checked.as_ref().is_ok_and(|counts| !counts.odd_ids);
     if !is_valid {
         // Reserve memory for the request and a repaired copy. If the repair fails, the first check counts.
         memory.shrink_to(bytes.len() as u64);
         memory.grow(bytes.len() as u64).await?;
-        if let Some(body) = repaired(request, &bytes, max, repair.get_or_insert_default()) {
+        if let Some(body) = repaired(kind, &bytes, max, repair.get_or_insert_default()) {
             memory.grow(body.len().saturating_sub(2 * bytes.len()) as u64).await?;
             bytes = body.into();
-            checked = check(request, &bytes);
+            checked = check(kind, &bytes);
         }
     }
 
@@ -279,7 +288,7 @@ async fn validate(
         // The message is copied once for each level of nesting, and every record may get an attribute.
         memory.shrink_to(bytes.len() as u64);
         memory.grow(2 * (bytes.len() as u64 + u64::from(items) * ORIGINAL_TIME_BYTES)).await?;
-        if let Some(body) = with_possible_times(request, &bytes, counts, now) {
+        if let Some(body) = with_possible_times(kind, &bytes, counts, now) {
             bytes = body.into();
             // Even an empty `Repair` tells the caller that the bytes have changed.
             repair.get_or_insert_default();

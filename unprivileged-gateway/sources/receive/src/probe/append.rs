@@ -51,6 +51,16 @@ struct LeadingRange {
     is_stored: bool,
 }
 
+/// The result of appending some bytes of a file as one frame.
+enum FrameOutcome {
+    /// The WAL covers all of the bytes now.
+    Covered,
+    /// Nothing was appended, because the WAL has some of the bytes. After the first `stored_len`, `new_len` are new.
+    Overlaps { stored_len: usize, new_len: usize },
+    /// Nothing was appended, and the bytes must be split.
+    TooLarge,
+}
+
 /// One attempt to append the front of the queue.
 pub(super) struct AppendAttempt<'a> {
     pub(super) intake: &'a Intake,
@@ -174,12 +184,17 @@ impl AppendAttempt<'_> {
         if !self.can_keep {
             return false;
         }
-        self.records.holds_bytes_of(file)
-            || (has_more && file.whole_lines(offset, bytes) != Some(bytes.len()))
-            || (file.pod.is_some() && logs::cri::ends_in_piece(bytes))
+        let continues_earlier_chunk = self.records.holds_bytes_of(file);
+        if continues_earlier_chunk {
+            return true;
+        }
+        let ends_within_line = has_more && file.whole_lines(offset, bytes) != Some(bytes.len());
+        // A container runtime writes a long line of a pod as several lines of the file.
+        ends_within_line || (file.pod.is_some() && logs::cri::ends_in_piece(bytes))
     }
 
-    /// Compares the `len` bytes at `offset` with the watermark of their file.
+    /// Compares the `len` bytes at `offset` with the watermark of their file. If that lists `100..200`, the bytes
+    /// `80..300` begin with 20 new bytes, and `150..300` with 50 stored ones.
     fn leading_range(&self, file: &LogFile, offset: u64, len: usize) -> LeadingRange {
         let ranges = self.log.log.watermark(&file.stream()).map(|mark| mark.ranges).unwrap_or_default();
         let (end, is_stored) = match ranges.into_iter().find(|(from, to)| *to > offset && from < to) {
@@ -230,49 +245,63 @@ impl AppendAttempt<'_> {
     /// already has a part of them.
     fn append_unchanged_bytes(
         &mut self,
-        file: &LogFile,
+        file: &Arc<LogFile>,
         offset: &mut u64,
         bytes: &mut Bytes,
-        chunk_context: &ChunkContext,
+        context: &ChunkContext,
         metadata: &FileMetadata,
     ) -> Result<(), BlockedReason> {
         let mut len_max = bytes.len();
         while !bytes.is_empty() {
             self.record_file_gap(file, *offset)?;
             let len = len_max.min(bytes.len());
-            let (frame, is_misread) = file.bytes_frame(chunk_context, metadata, *offset, bytes.slice(..len));
-            match self.intake.append(&frame, *self.last) {
-                Ok(AppendResult::New(receipt)) => {
-                    self.count(receipt, frame.source, frame.items.into(), len as u64);
-                    if is_misread {
-                        self.telemetry.probe().file_fault(&file.path, FileFault::Encoding);
-                    }
+            let chunk = Chunk { file, offset: *offset, context, metadata };
+            match self.append_as_one_frame(&chunk, bytes.slice(..len))? {
+                FrameOutcome::Covered => {
+                    consume(offset, bytes, len);
+                    len_max = bytes.len();
                 }
-                Ok(AppendResult::Duplicate(receipt)) => self.note_receipt(receipt),
-                // The range of a file's bytes is recorded even if they are dropped.
-                Ok(AppendResult::Dropped) => {}
-                // Nothing was appended, because only `from..to` is new. The next round appends just that range.
-                Ok(AppendResult::Trim { from, to }) => {
-                    let stored_len = usize::try_from(from.saturating_sub(*offset)).unwrap_or(len).min(len);
+                FrameOutcome::Overlaps { stored_len, new_len } => {
                     consume(offset, bytes, stored_len);
-                    len_max = usize::try_from(to.saturating_sub(from)).unwrap_or(len).max(1);
-                    continue;
+                    len_max = new_len;
                 }
-                Ok(AppendResult::Rewind { to }) => {
-                    let why = format!("the WAL expects the file to continue at byte {to}");
-                    return Err(blocked(unexpected_append(why)));
-                }
-                // The frame is too large. The next round appends at most its first half.
-                Err(refusal) if refusal.class == RefusalClass::Invalid && len > CHUNK_BYTES_MIN => {
-                    len_max = file.split_point(*offset, &bytes[..len]);
-                    continue;
-                }
-                Err(refusal) => return Err(blocked(refusal)),
+                FrameOutcome::TooLarge => len_max = file.split_point(*offset, &bytes[..len]),
             }
-            consume(offset, bytes, len);
-            len_max = bytes.len();
         }
         Ok(())
+    }
+
+    /// Tries to append the first bytes of a chunk, and counts them if they are new.
+    fn append_as_one_frame(&mut self, chunk: &Chunk<'_>, bytes: Bytes) -> Result<FrameOutcome, BlockedReason> {
+        let Chunk { file, offset, context, metadata } = *chunk;
+        let len = bytes.len();
+        let (frame, is_misread) = file.bytes_frame(context, metadata, offset, bytes);
+        match self.intake.append(&frame, *self.last) {
+            Ok(AppendResult::New(receipt)) => {
+                self.count(receipt, frame.source, frame.items.into(), len as u64);
+                if is_misread {
+                    self.telemetry.probe().file_fault(&file.path, FileFault::Encoding);
+                }
+                Ok(FrameOutcome::Covered)
+            }
+            Ok(AppendResult::Duplicate(receipt)) => {
+                self.note_receipt(receipt);
+                Ok(FrameOutcome::Covered)
+            }
+            // The range of a file's bytes is recorded even if they are dropped.
+            Ok(AppendResult::Dropped) => Ok(FrameOutcome::Covered),
+            Ok(AppendResult::Trim { from, to }) => Ok(FrameOutcome::Overlaps {
+                stored_len: usize::try_from(from.saturating_sub(offset)).unwrap_or(len).min(len),
+                new_len: usize::try_from(to.saturating_sub(from)).unwrap_or(len).max(1),
+            }),
+            Ok(AppendResult::Rewind { to }) => {
+                Err(blocked(unexpected_append(format!("the WAL expects the file to continue at byte {to}"))))
+            }
+            Err(refusal) if refusal.class == RefusalClass::Invalid && len > CHUNK_BYTES_MIN => {
+                Ok(FrameOutcome::TooLarge)
+            }
+            Err(refusal) => Err(blocked(refusal)),
+        }
     }
 
     /// Returns what is stored with the lines of a file, and the name of the relabelling rules if they drop it.

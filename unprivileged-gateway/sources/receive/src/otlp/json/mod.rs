@@ -42,19 +42,19 @@ const RECORDS: [&str; 3] = ["logRecords", "spans", "dataPoints"];
 /// Converts `text` to at most `max` bytes of protobuf. Invalid input is parsed again in a slower mode, which replaces
 /// invalid characters and skips invalid records.
 pub(super) fn convert(signal: Signal, text: &[u8], max: usize) -> Result<(Vec<u8>, Option<Repair>), RequestError> {
-    match read(signal, text, max, None) {
-        Err(RequestError::Malformed(_)) => {
-            let too_large = || {
-                RequestError::TooLarge(format!(
-                    "the request is larger than {max} bytes after invalid UTF-8 is replaced"
-                ))
-            };
-            read(signal, &characters::replace_invalid(text, max).ok_or_else(too_large)?, max, Some(Repair::default()))
-        }
-        read => read,
+    let strict = read(signal, text, max, None);
+    if !matches!(strict, Err(RequestError::Malformed(_))) {
+        return strict;
     }
+
+    let Some(text) = characters::replace_invalid(text, max) else {
+        let why = format!("the request is larger than {max} bytes after invalid UTF-8 is replaced");
+        return Err(RequestError::TooLarge(why));
+    };
+    read(signal, &text, max, Some(Repair::default()))
 }
 
+/// Runs one pass, which is tolerant if it is given a `repair` to fill.
 fn read(
     signal: Signal,
     text: &[u8],
@@ -148,16 +148,12 @@ fn has_name(field: &Field, key: &str) -> bool {
         return true;
     }
     let mut key = key.bytes();
-    for expected in field.name.bytes() {
-        let found = if expected.is_ascii_uppercase() {
-            if key.next() != Some(b'_') {
-                return false;
-            }
-            expected.to_ascii_lowercase()
-        } else {
-            expected
-        };
-        if key.next() != Some(found) {
+    for letter in field.name.bytes() {
+        // The `I` of `traceId` is the `_i` of `trace_id`.
+        if letter.is_ascii_uppercase() && key.next() != Some(b'_') {
+            return false;
+        }
+        if key.next() != Some(letter.to_ascii_lowercase()) {
             return false;
         }
     }
@@ -233,7 +229,7 @@ impl<'de> DeserializeSeed<'de> for FieldSeed<'_> {
         let FieldSeed { field, out, depth } = self;
         match field.presence {
             Presence::Repeated => json.deserialize_any(ArrayVisitor { field, out, depth }),
-            _ => json.deserialize_any(ValueVisitor { field, out, depth, packed: false, element: false }),
+            _ => json.deserialize_any(ValueVisitor { field, out, depth, place: Place::Single }),
         }
     }
 }
@@ -250,8 +246,7 @@ impl ArrayVisitor<'_> {
         let ArrayVisitor { field, out, depth } = self;
         while let Some(record) = array.next_element::<&RawValue>()? {
             let start = out.bytes.len();
-            let read =
-                record.deserialize_any(ValueVisitor { field, out: &mut *out, depth, packed: false, element: true });
+            let read = record.deserialize_any(ValueVisitor { field, out: &mut *out, depth, place: Place::Element });
             out.check_capacity()?;
             if let (Err(error), Some(repair)) = (read, &mut out.repair) {
                 repair.add_malformed(error);
@@ -279,16 +274,19 @@ impl<'de> Visitor<'de> for ArrayVisitor<'_> {
         }
 
         let ArrayVisitor { field, out, depth } = self;
-        let packed = !matches!(field.kind, Type::Message(_) | Type::Text | Type::Base64 | Type::Id(_));
+        let place = match field.kind {
+            Type::Message(_) | Type::Text | Type::Base64 | Type::Id(_) => Place::Element,
+            _ => Place::PackedElement,
+        };
         let start = out.bytes.len();
         loop {
-            let element = ElementSeed(ValueVisitor { field, out: &mut *out, depth, packed, element: true });
+            let element = ElementSeed(ValueVisitor { field, out: &mut *out, depth, place });
             if array.next_element_seed(element)?.is_none() {
                 break;
             }
             out.check_capacity()?;
         }
-        if packed && out.bytes.len() > start {
+        if place == Place::PackedElement && out.bytes.len() > start {
             out.insert_length(start);
             out.insert_tag(start, field);
         }
@@ -305,19 +303,28 @@ impl<'de> DeserializeSeed<'de> for ElementSeed<'_> {
     }
 }
 
+/// Where a value stands within its field.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Place {
+    /// The value of a field that is not repeated.
+    Single,
+    /// An element of an array in which each has its own tag.
+    Element,
+    PackedElement,
+}
+
 /// Reads one value of a field's type and writes it, with its tag unless it is in a packed array.
 struct ValueVisitor<'a> {
     field: &'static Field,
     out: &'a mut Out,
     depth: u32,
-    packed: bool,
-    element: bool,
+    place: Place,
 }
 
 impl ValueVisitor<'_> {
     /// Elements of arrays and members of a oneof are written even if they are the default.
     fn skips(&self, is_default: bool) -> bool {
-        is_default && !self.element && self.field.presence == Presence::Plain
+        is_default && self.place == Place::Single && self.field.presence == Presence::Plain
     }
 
     fn invalid_value<E: Error>(&self) -> E {
@@ -326,7 +333,7 @@ impl ValueVisitor<'_> {
 
     fn varint(self, value: u64) {
         if !self.skips(value == 0) {
-            if !self.packed {
+            if self.place != Place::PackedElement {
                 self.out.tag(self.field, WIRE_VARINT);
             }
             self.out.varint(value);
@@ -335,7 +342,7 @@ impl ValueVisitor<'_> {
 
     fn fixed<const N: usize>(self, bytes: [u8; N]) {
         if !self.skips(bytes == [0; N]) {
-            if !self.packed {
+            if self.place != Place::PackedElement {
                 self.out.tag(self.field, if N == 8 { WIRE_FIXED64 } else { WIRE_FIXED32 });
             }
             self.out.bytes.extend_from_slice(&bytes);
@@ -350,57 +357,57 @@ impl ValueVisitor<'_> {
         }
     }
 
+    /// Converts an integer to the type of the field, and fails if it is out of range.
+    fn narrow<T: TryFrom<i128>, E: Error>(&self, value: i128) -> Result<T, E> {
+        T::try_from(value).map_err(|_| self.invalid_value())
+    }
+
+    /// Omits a time that is out of range, so the record gets its observed time, or else the time of receipt. The value
+    /// of `timeUnixNano` is kept as an attribute.
+    fn omit_log_time(self, value: i128) {
+        if self.field.number == log_record::TIME_UNIX_NANO {
+            let start = self.out.bytes.len();
+            model::attributes::put(&mut self.out.bytes, model::otlp::ORIGINAL_TIME, &value.to_string());
+            // Replace the key that `put` wrote with that of a log record's attributes.
+            self.out.bytes[start] = model::wire::len_key(log_record::ATTRIBUTES);
+        }
+    }
+
     /// Writes an integer in the field's wire type, whichever JSON notation it had.
     fn integer<E: Error>(self, value: i128) -> Result<(), E> {
-        macro_rules! fit {
-            ($kind:ty) => {
-                match <$kind>::try_from(value) {
-                    Ok(value) => value,
-                    Err(_) => return Err(self.invalid_value()),
-                }
-            };
-        }
         match self.field.kind {
             Type::Int32 | Type::Enum(_) => {
-                let value = fit!(i32);
+                let value = self.narrow::<i32, E>(value)?;
                 self.varint(i64::from(value) as u64);
             }
             Type::Int64 => {
-                let value = fit!(i64);
+                let value = self.narrow::<i64, E>(value)?;
                 self.varint(value as u64);
             }
             Type::Uint32 => {
-                let value = fit!(u32);
+                let value = self.narrow::<u32, E>(value)?;
                 self.varint(u64::from(value));
             }
             Type::Uint64 => {
-                let value = fit!(u64);
+                let value = self.narrow::<u64, E>(value)?;
                 self.varint(value);
             }
             Type::Sint32 => {
-                let value = fit!(i32);
-                self.varint(u64::from((value << 1 ^ value >> 31) as u32));
+                let value = self.narrow::<i32, E>(value)?;
+                let zigzag = ((value << 1) ^ (value >> 31)) as u32;
+                self.varint(u64::from(zigzag));
             }
             Type::Fixed32 => {
-                let value = fit!(u32);
+                let value = self.narrow::<u32, E>(value)?;
                 self.fixed(value.to_le_bytes());
             }
-            Type::LogTime if self.out.is_tolerant() && u64::try_from(value).is_err() => {
-                // A time out of range is omitted, so the record gets its observed time, or else the time of receipt.
-                // The value of `timeUnixNano` is kept as an attribute.
-                if self.field.number == log_record::TIME_UNIX_NANO {
-                    let start = self.out.bytes.len();
-                    model::attributes::put(&mut self.out.bytes, model::otlp::ORIGINAL_TIME, &value.to_string());
-                    // Replace the key that `put` wrote with that of a log record's attributes.
-                    self.out.bytes[start] = model::wire::len_key(log_record::ATTRIBUTES);
-                }
-            }
+            Type::LogTime if self.out.is_tolerant() && u64::try_from(value).is_err() => self.omit_log_time(value),
             Type::Fixed64 | Type::LogTime => {
-                let value = fit!(u64);
+                let value = self.narrow::<u64, E>(value)?;
                 self.fixed(value.to_le_bytes());
             }
             Type::Sfixed64 => {
-                let value = fit!(i64);
+                let value = self.narrow::<i64, E>(value)?;
                 self.fixed(value.to_le_bytes());
             }
             Type::Double => self.fixed((value as f64).to_le_bytes()),
@@ -418,7 +425,7 @@ impl<'de> Visitor<'de> for ValueVisitor<'_> {
     }
 
     fn visit_unit<E: Error>(self) -> Result<(), E> {
-        if self.element { Err(self.invalid_value()) } else { Ok(()) }
+        if self.place != Place::Single { Err(self.invalid_value()) } else { Ok(()) }
     }
 
     fn visit_bool<E: Error>(self, value: bool) -> Result<(), E> {
