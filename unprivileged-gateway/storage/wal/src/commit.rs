@@ -168,14 +168,9 @@ impl Inner {
 
         let mut begun = None;
         if roll {
-            let (mut group, segment) = self.first_group_of_segment(&mut intake, &mut registry, &place, now);
+            let (first_group, segment) = self.first_group_of_segment(&mut intake, &mut registry, &place, now);
+            move_to_new_segment(&mut intake, first_group, failed);
             begun = Some(segment);
-            if let Some(failed) = failed {
-                group.rewrite_from(failed);
-            }
-            // Checksums depend on the segment and the offset, so the records are encoded again for the new segment.
-            group.rewrite_from(&intake.group);
-            intake.group = group;
         }
 
         let cursors = unsaved_cursors(&registry);
@@ -204,9 +199,7 @@ impl Inner {
         // The records tell recovery how far their segment was synced before them: not at all, if it is new.
         group.set_synced_offset(if roll { 0 } else { committer.end });
 
-        let spare = intake.spares.pop().unwrap_or_default();
-        let next = intake.group.next_group(spare);
-        let group = std::mem::replace(&mut intake.group, next);
+        let group = replace_open_group(&mut intake);
         Ok(Some(PendingCommit { group, totals, cursors, begun, is_direct }))
     }
 
@@ -385,9 +378,8 @@ impl Inner {
         let mut visible = self.visible.lock();
         visible.failures += 1;
         let file_bytes = committer.file.as_ref().and_then(|f| f.len().ok()).unwrap_or(committer.end);
-        if visible.segments.last().is_none_or(|segment| segment.n != committer.place.segment)
-            && let Some(begun) = pending.and_then(|pending| pending.begun.clone())
-        {
+        let is_listed = visible.segments.last().is_some_and(|segment| segment.n == committer.place.segment);
+        if !is_listed && let Some(begun) = pending.and_then(|pending| pending.begun.clone()) {
             visible.segments.push(Segment { end: 0, upper: begun.first_seq, ..begun });
         }
         if let Some(segment) = visible.segments.last_mut().filter(|segment| segment.n == committer.place.segment) {
@@ -479,6 +471,23 @@ impl VisibleState {
             segment.last_time = now;
         }
     }
+}
+
+/// Makes the first group of a new segment the open one, and adds the frames of `failed` and of the old open group.
+fn move_to_new_segment(intake: &mut AppendState, mut first_group: CommitGroup, failed: Option<&CommitGroup>) {
+    // Checksums depend on the segment and the offset, so the records are encoded again.
+    if let Some(failed) = failed {
+        first_group.rewrite_from(failed);
+    }
+    first_group.rewrite_from(&intake.group);
+    intake.group = first_group;
+}
+
+/// Returns the open group, and opens an empty one that follows it in the segment.
+fn replace_open_group(intake: &mut AppendState) -> CommitGroup {
+    let spare = intake.spares.pop().unwrap_or_default();
+    let next = intake.group.next_group(spare);
+    std::mem::replace(&mut intake.group, next)
 }
 
 fn unsaved_cursors(registry: &Registry) -> Vec<(u64, Cursor)> {

@@ -24,7 +24,7 @@ pub struct Registration {
 }
 
 impl Log {
-    /// Fails for a WAL that a later version has written.
+    /// Fails for a *frozen* WAL, which is one that a later version has written.
     pub fn check_version(&self) -> Result<(), CommitFailed> {
         let committer = self.0.committer.lock();
         if committer.frozen { self.0.check_writable(&committer) } else { Ok(()) }
@@ -82,8 +82,9 @@ impl Log {
         let new: Vec<_> = to.iter().filter(|destination| self.cursor(&destination.id()).is_none()).collect();
         let earliest = from.iter().filter_map(|id| self.cursor(id)).min_by_key(|cursor| cursor.seq);
         let Some(earliest) = earliest else { return };
-        // Without a new destination, only one that has not passed `earliest` would keep the backlog.
-        if new.is_empty() && to.iter().filter_map(|it| self.cursor(&it.id())).all(|cursor| cursor.seq > earliest.seq) {
+        let mut existing = to.iter().filter_map(|destination| self.cursor(&destination.id()));
+        let would_lose_backlog = new.is_empty() && existing.all(|cursor| cursor.seq > earliest.seq);
+        if would_lose_backlog {
             return;
         }
 
@@ -109,7 +110,7 @@ impl Log {
         let queued = committer.state_records.len();
         let forgotten = inner.delete_destination(&mut committer, uid);
         if let Err(error) = inner.commit_locked(&mut committer, now) {
-            // The removal was not written, so it is undone.
+            // The removal was not written, so it is undone. It has moved the destination to the end of `leaving`.
             committer.state_records.truncate(queued);
             let mut registry = inner.registry.lock();
             if let Some(restored) = registry.leaving.pop() {

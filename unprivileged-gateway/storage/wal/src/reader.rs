@@ -7,10 +7,13 @@
 //! A *group* holds the records of one commit. A *hole* is a range of frames that cannot be read. `items` are telemetry
 //! records, and each frame states how many came before it. So if the frames read so far end at record 100, and the next
 //! one has `items_before` 130, the hole between them had 30 records.
+//!
+//! A read repeats two steps until its batch is full: it chooses the group or segment that has the next frame, and adds
+//! frames from there. A hole ends a batch that already has frames, and the next batch begins by reporting it.
 
 use crate::disk::DiskFile;
 use crate::frame::{Frame, Location};
-use crate::group::FramePosition;
+use crate::group::{FramePosition, RunningTotals};
 use crate::log::{Inner, Log};
 use crate::record::{self, Header, kind};
 use crate::scan::{ScanStep, ScannedRecord, Scanner};
@@ -62,14 +65,14 @@ pub struct ReadError {
 pub struct Reader {
     inner: Arc<Inner>,
     /// The lowest sequence number that the next frame can have. 0 stands for the oldest stored frame.
-    next: u64,
-    /// The number of records before `next`, once it is known.
-    items: Option<u64>,
+    next_seq: u64,
+    /// The number of records before `next_seq`, once it is known.
+    items_before: Option<u64>,
     /// Payload bytes up to the end of the last frame that was read.
     bytes: u64,
     /// A search passes the same frames repeatedly, so it neither counts damage nor records positions.
     is_search: bool,
-    disk: Option<SegmentCursor>,
+    open_segment: Option<OpenSegment>,
     /// Whether unreadable bytes were skipped since the last intact frame.
     skipped_unreadable: bool,
     /// A frame from the disk that follows a hole, and so has to wait for the next batch.
@@ -82,7 +85,7 @@ pub struct Reader {
     resume_at: usize,
 }
 
-struct SegmentCursor {
+struct OpenSegment {
     segment: u64,
     scanner: Scanner,
     file: Arc<dyn DiskFile>,
@@ -91,7 +94,8 @@ struct SegmentCursor {
 
 /// The source of the frames at a reader's position.
 enum ReadSource {
-    CaughtUp { next: u64, items: u64 },
+    /// No readable frame is left before the synced end, which has these totals.
+    CaughtUp(RunningTotals),
     Memory(Arc<SyncedGroup>),
     Disk(DiskPosition),
 }
@@ -118,14 +122,14 @@ impl Log {
     pub fn reader(&self, from: u64) -> Reader {
         // If the frames at a cursor are lost, only the cursor still records how many records came before them.
         let registry = self.0.registry.lock();
-        let items = registry.by_uid.values().filter(|d| d.cursor.seq == from).map(|d| d.cursor.items).max();
+        let items_before = registry.by_uid.values().filter(|d| d.cursor.seq == from).map(|d| d.cursor.items).max();
         Reader {
             inner: self.0.clone(),
-            next: from,
-            items,
+            next_seq: from,
+            items_before,
             bytes: 0,
             is_search: false,
-            disk: None,
+            open_segment: None,
             skipped_unreadable: false,
             deferred: None,
             tried: Vec::new(),
@@ -143,7 +147,7 @@ impl Log {
 impl Reader {
     /// The lowest sequence number that the next frame can have.
     pub fn position(&self) -> u64 {
-        self.next
+        self.next_seq
     }
 
     pub(crate) fn bytes_passed(&self) -> u64 {
@@ -154,7 +158,7 @@ impl Reader {
     /// disk.
     pub fn unread_bytes(&self) -> Option<u64> {
         let visible = self.inner.visible.lock();
-        visible.exact_position(self.next).map(|place| visible.totals.bytes.saturating_sub(place.bytes_before))
+        visible.exact_position(self.next_seq).map(|place| visible.totals.bytes.saturating_sub(place.bytes_before))
     }
 
     /// Reads frames with about `max_bytes` of payload, and at least one frame if there is any.
@@ -163,8 +167,9 @@ impl Reader {
         let mut bytes_left = max_bytes;
         loop {
             match self.read_next_source(&mut batch, &mut bytes_left) {
-                Ok(Progress::Continue) if bytes_left > 0 => {}
-                Ok(_) => break,
+                Ok(Progress::EndBatch) => break,
+                Ok(Progress::Continue) if bytes_left == 0 => break,
+                Ok(Progress::Continue) => {}
                 Err(error) if batch.frames.is_empty() && batch.skipped.is_empty() => return Err(error),
                 // The position has passed the batch, so it must be returned. The next read meets the error again.
                 Err(_) => break,
@@ -177,66 +182,66 @@ impl Reader {
     }
 
     fn read_next_source(&mut self, batch: &mut ReadBatch, bytes_left: &mut usize) -> Result<Progress, ReadError> {
-        match self.next_source() {
-            ReadSource::CaughtUp { next, items } => {
-                self.caught_up(next, items, batch);
+        match self.switch_source() {
+            ReadSource::CaughtUp(end) => {
+                self.move_to_synced_end(end, batch);
                 Ok(Progress::EndBatch)
             }
             ReadSource::Memory(group) => Ok(self.walk_memory(&group, batch, bytes_left)),
-            ReadSource::Disk(on_disk) => {
-                let is_open = self.enter_segment(&on_disk)?;
+            ReadSource::Disk(position) => {
+                let is_open = self.enter_segment(&position)?;
                 if !is_open {
                     // Its frames are a hole. A reader that begins in it cannot tell that from the numbers of records.
                     self.skipped_unreadable = true;
-                    self.tried.push(on_disk.segment);
+                    self.tried.push(position.segment);
                     return Ok(Progress::Continue);
                 }
-                Ok(self.walk_disk(&on_disk, batch, bytes_left))
+                Ok(self.walk_disk(&position, batch, bytes_left))
             }
         }
     }
 
-    fn next_source(&mut self) -> ReadSource {
+    /// Chooses the source of the next frame. It replaces position 0 with the oldest frame, and closes the open segment
+    /// when the reader reaches the groups in memory.
+    fn switch_source(&mut self) -> ReadSource {
         let visible = self.inner.visible.lock();
-        if self.next == 0
+        if self.next_seq == 0
             && let Some(oldest) = visible.segments.first()
         {
-            self.next = oldest.first_seq;
-            self.items = Some(oldest.items_before);
+            self.next_seq = oldest.first_seq;
+            self.items_before = Some(oldest.items_before);
         }
-        if self.next >= visible.totals.next_seq {
-            return ReadSource::CaughtUp { next: visible.totals.next_seq, items: visible.totals.items };
+        if self.next_seq >= visible.totals.next_seq {
+            return ReadSource::CaughtUp(visible.totals);
         }
-        // A group in memory serves the position if it begins with or contains it. Older frames are on disk only.
-        let i = visible.groups.partition_point(|c| c.next_seq <= self.next);
-        if let Some(group) = visible.groups.get(i)
-            && self.deferred.is_none()
-            && (i > 0 || group.first_seq <= self.next)
+        if self.deferred.is_none()
+            && let Some(group) = group_at(&visible, self.next_seq)
         {
-            self.disk = None;
+            self.open_segment = None;
             return ReadSource::Memory(group.clone());
         }
         self.disk_source(&visible)
     }
 
+    /// Continues in the open segment while it has more to read, or else chooses another one.
     fn disk_source(&self, visible: &VisibleState) -> ReadSource {
-        if let Some(disk) = &self.disk
-            && let Some(open) = visible.segments.iter().find(|segment| segment.n == disk.segment)
-            && (disk.scanner.at < open.end || self.deferred.is_some())
+        if let Some(open) = &self.open_segment
+            && let Some(entry) = visible.segments.iter().find(|segment| segment.n == open.segment)
+            && (open.scanner.at < entry.end || self.deferred.is_some())
         {
             return ReadSource::Disk(DiskPosition {
-                segment: open.n,
-                nonce: Some(disk.nonce),
-                at: disk.scanner.at,
-                end: open.end,
+                segment: entry.n,
+                nonce: Some(open.nonce),
+                at: open.scanner.at,
+                end: entry.end,
                 known: None,
             });
         }
 
         let Some(segment) = self.next_segment(&visible.segments) else {
-            return ReadSource::CaughtUp { next: visible.totals.next_seq, items: visible.totals.items };
+            return ReadSource::CaughtUp(visible.totals);
         };
-        let known = segment.points.iter().rev().find(|point| point.seq <= self.next).copied();
+        let known = segment.points.iter().rev().find(|point| point.seq <= self.next_seq).copied();
         let at = known.map_or(segment.data_at, |point| point.offset);
         ReadSource::Disk(DiskPosition { segment: segment.n, nonce: segment.nonce, at, end: segment.end, known })
     }
@@ -244,52 +249,37 @@ impl Reader {
     /// Chooses the newest untried segment that may hold the next frame, or else the oldest one with later frames.
     fn next_segment<'a>(&self, segments: &'a [Segment]) -> Option<&'a Segment> {
         // Segments are numbered from 1, so 0 excludes none.
-        let finished = self.disk.as_ref().map_or(0, |disk| disk.segment);
+        let finished = self.open_segment.as_ref().map_or(0, |open| open.segment);
         let mut untried = segments.iter().filter(|s| s.end > 0 && s.n != finished && !self.tried.contains(&s.n));
-        let holding = untried.clone().rfind(|segment| (segment.first_seq..segment.upper).contains(&self.next));
-        holding.or_else(|| untried.find(|segment| segment.n > finished && segment.upper > self.next))
+        let holding = untried.clone().rfind(|segment| (segment.first_seq..segment.upper).contains(&self.next_seq));
+        holding.or_else(|| untried.find(|segment| segment.n > finished && segment.upper > self.next_seq))
     }
 
     /// Moves to the synced end, and reports the frames before it if they were unreadable.
-    fn caught_up(&mut self, next: u64, items: u64, batch: &mut ReadBatch) {
+    fn move_to_synced_end(&mut self, end: RunningTotals, batch: &mut ReadBatch) {
         // A hole must precede the frames of its batch. If there are frames already, the next read reports it.
-        if self.next < next && batch.frames.is_empty() {
-            let lost = items.saturating_sub(self.items.unwrap_or(items));
-            if self.skipped_unreadable || lost > 0 {
-                self.report_hole(next, lost, batch);
-            }
-            self.next = next;
-            self.items = Some(items);
-            self.skipped_unreadable = false;
-            self.disk = None;
-            self.tried.clear();
+        if self.next_seq >= end.next_seq || !batch.frames.is_empty() {
+            return;
         }
+        self.move_to(end, batch);
+        self.open_segment = None;
+        self.tried.clear();
     }
 
     /// Reports the hole up to `to`, split at each cursor in it, so that every destination can count its own part.
-    ///
-    /// If the hole has the records 100 to 130, a cursor with 110 `items` splits it into parts of 10 and 20 records.
     fn report_hole(&self, to: u64, items: u64, batch: &mut ReadBatch) {
         let registry = self.inner.registry.lock();
         let is_needed = oldest_needed(registry.by_uid.values(), &self.inner.evictable).is_some_and(|c| c.seq < to);
-        let mut cursors: Vec<Cursor> = registry.by_uid.values().map(|d| d.cursor).collect();
+        let cursors: Vec<Cursor> = registry.by_uid.values().map(|d| d.cursor).collect();
         drop(registry);
         // The WAL deletes only its oldest segments, and only if they are not needed. Any other hole is damage.
         let deleted = !is_needed && self.inner.visible.lock().segments.first().is_some_and(|s| to <= s.first_seq);
         self.count_damage(if deleted { "deleted" } else { "frames" });
         let why = if deleted { SkipReason::Deleted } else { SkipReason::Damaged };
 
-        cursors.sort_by_key(|cursor| cursor.seq);
-        let mut rest = Skipped { from: self.next, to, items, why };
-        let items_at_end = self.items.unwrap_or(0) + items;
-        for cursor in cursors {
-            if rest.from < cursor.seq && cursor.seq < to {
-                let after = items_at_end.saturating_sub(cursor.items).min(rest.items);
-                batch.skipped.push(Skipped { to: cursor.seq, items: rest.items - after, ..rest });
-                rest = Skipped { from: cursor.seq, items: after, ..rest };
-            }
-        }
-        batch.skipped.push(rest);
+        let hole = Skipped { from: self.next_seq, to, items, why };
+        let items_at_end = self.items_before.unwrap_or(0) + items;
+        split_at_cursors(hole, items_at_end, cursors, &mut batch.skipped);
     }
 
     fn count_damage(&self, kind: &'static str) {
@@ -302,74 +292,75 @@ impl Reader {
     fn walk_memory(&mut self, group: &SyncedGroup, batch: &mut ReadBatch, bytes_left: &mut usize) -> Progress {
         let from = if self.resume_group == group.first_seq { self.resume_at } else { group.records_at };
         for (at, header) in frames_from(group, from) {
-            if header.seq < self.next {
+            if header.seq < self.next_seq {
                 continue;
             }
             if self.waits_for_next_batch(&header, batch) {
                 return Progress::EndBatch;
             }
-            self.move_to(&header, batch);
+            self.move_to(RunningTotals::before(&header), batch);
             self.resume_group = group.first_seq;
             self.resume_at = at + header.record_bytes();
             self.add_to_batch(&header, group.frame(at, &header), batch, bytes_left);
             if *bytes_left == 0 {
-                break;
+                return Progress::Continue;
             }
         }
-        if self.next < group.next_seq && *bytes_left > 0 {
-            self.next = group.next_seq;
+        // The group has no more frames, so any of its numbers that remain are unused.
+        if *bytes_left > 0 {
+            self.next_seq = self.next_seq.max(group.next_seq);
         }
         Progress::Continue
     }
 
     /// Opens a segment near the next frame, unless it is open already. Returns false if it is unreadable or gone.
-    fn enter_segment(&mut self, on_disk: &DiskPosition) -> Result<bool, ReadError> {
-        let &DiskPosition { segment, nonce, at, end, known } = on_disk;
+    fn enter_segment(&mut self, position: &DiskPosition) -> Result<bool, ReadError> {
+        let &DiskPosition { segment, nonce, at, end, known } = position;
         let Some(nonce) = nonce else {
             // Neither the header nor a marker is readable, so no checksum can be verified.
             self.count_damage("segments");
             return Ok(false);
         };
-        if self.disk.as_ref().is_some_and(|disk| disk.segment == segment) {
+        if self.open_segment.as_ref().is_some_and(|open| open.segment == segment) {
             return Ok(true);
         }
 
-        let mut disk = match self.open(segment, nonce, at, end) {
-            Ok(disk) => disk,
+        let mut open = match self.open(segment, nonce, at, end) {
+            Ok(open) => open,
             // The segment was deleted after the table was read.
             Err(error) if error.source.kind() == ErrorKind::NotFound => return Ok(false),
             Err(error) => return Err(error),
         };
         self.tried.push(segment);
-        let start = known.or_else(|| self.seek_by_index(&mut disk));
-        self.disk = Some(disk);
+        let start = known.or_else(|| self.seek_by_index(&mut open));
+        self.open_segment = Some(open);
         if let Some(start) = start
-            && start.seq == self.next
+            && start.seq == self.next_seq
         {
-            self.items.get_or_insert(start.items_before);
+            self.items_before.get_or_insert(start.items_before);
         }
         Ok(true)
     }
 
     /// Adds frames of the open segment to the batch.
-    fn walk_disk(&mut self, on_disk: &DiskPosition, batch: &mut ReadBatch, bytes_left: &mut usize) -> Progress {
-        let &DiskPosition { segment, end, .. } = on_disk;
+    fn walk_disk(&mut self, position: &DiskPosition, batch: &mut ReadBatch, bytes_left: &mut usize) -> Progress {
+        let &DiskPosition { segment, end, .. } = position;
         // The positions before the first and after the last frame are remembered, because a cursor may stop there.
         let mut first = None;
         let mut last = None;
         while *bytes_left > 0 {
             let Some(record) = self.next_disk_frame(end) else { break };
-            if record.header.seq < self.next {
+            if record.header.seq < self.next_seq {
                 // The frame was already read, or is below the requested position.
-                self.items =
-                    Some(self.items.unwrap_or(0).max(record.header.items_before + u64::from(record.header.items)));
+                let items_after = position_after(&record.header).items_before;
+                self.items_before = Some(self.items_before.unwrap_or(0).max(items_after));
                 continue;
             }
             if self.waits_for_next_batch(&record.header, batch) {
                 self.deferred = Some(record);
                 return Progress::EndBatch;
             }
-            self.move_to(&record.header, batch);
+            self.move_to(RunningTotals::before(&record.header), batch);
 
             let ScannedRecord { at: offset, header, ext, payload, .. } = *record;
             first.get_or_insert_with(|| FramePosition::of(&header, offset));
@@ -389,21 +380,21 @@ impl Reader {
     }
 
     /// Queries the index for a nearer position, and uses it only if the frame is there.
-    fn seek_by_index(&self, disk: &mut SegmentCursor) -> Option<FramePosition> {
+    fn seek_by_index(&self, open: &mut OpenSegment) -> Option<FramePosition> {
         let index = self.inner.index.lock().clone()?;
-        let position = index.position_before(&self.inner.name, disk.segment, disk.nonce, self.next)?;
-        if position.offset >= disk.scanner.end {
+        let position = index.position_before(&self.inner.name, open.segment, open.nonce, self.next_seq)?;
+        if position.offset >= open.scanner.end {
             return None;
         }
-        if !disk.scanner.is_frame_at(position.offset, position.seq) {
+        if !open.scanner.is_frame_at(position.offset, position.seq) {
             index.discard("an indexed offset does not hold the expected frame");
             return None;
         }
-        disk.scanner.at = disk.scanner.at.max(position.offset);
+        open.scanner.at = open.scanner.at.max(position.offset);
         Some(position)
     }
 
-    fn open(&self, segment: u64, nonce: u64, at: u64, end: u64) -> Result<SegmentCursor, ReadError> {
+    fn open(&self, segment: u64, nonce: u64, at: u64, end: u64) -> Result<OpenSegment, ReadError> {
         let name = segment::name(segment);
         let file = self.inner.disk.open(&name).map_err(|source| ReadError {
             log: self.inner.name.clone(),
@@ -411,7 +402,7 @@ impl Reader {
             source,
         })?;
         let scanner = Scanner::new(file.clone(), segment, nonce, at, end);
-        Ok(SegmentCursor { segment, scanner, file, nonce })
+        Ok(OpenSegment { segment, scanner, file, nonce })
     }
 
     /// Returns the next intact frame of the open segment, or `None` at its end.
@@ -419,13 +410,13 @@ impl Reader {
         if let Some(deferred) = self.deferred.take() {
             return Some(deferred);
         }
-        let disk = self.disk.as_mut()?;
+        let open = self.open_segment.as_mut()?;
         // The segment has grown since the scanner was created.
-        if disk.scanner.end < end {
-            disk.scanner = Scanner::new(disk.file.clone(), disk.segment, disk.nonce, disk.scanner.at, end);
+        if open.scanner.end < end {
+            open.scanner = Scanner::new(open.file.clone(), open.segment, open.nonce, open.scanner.at, end);
         }
         loop {
-            match disk.scanner.next() {
+            match open.scanner.next() {
                 ScanStep::End => return None,
                 ScanStep::Record(record) if record.header.kind == kind::FRAME => return Some(record),
                 ScanStep::Record(_) | ScanStep::Marker(_) => {}
@@ -439,39 +430,63 @@ impl Reader {
         }
     }
 
-    /// Returns the number of records in the hole before this frame, or `None` if there is no hole.
-    fn hole_before(&self, header: &Header) -> Option<u64> {
-        let lost = header.items_before.saturating_sub(self.items.unwrap_or(header.items_before));
+    /// Returns the number of records in the hole before `target`, or `None` if there is no hole.
+    fn hole_before(&self, target: RunningTotals) -> Option<u64> {
+        let lost = target.items.saturating_sub(self.items_before.unwrap_or(target.items));
         // A jump in the numbers alone is no loss, because recovery and failed writes leave numbers unused.
-        let is_hole = header.seq > self.next && (self.skipped_unreadable || lost > 0);
+        let is_hole = target.next_seq > self.next_seq && (self.skipped_unreadable || lost > 0);
         if is_hole { Some(lost) } else { None }
     }
 
     /// Whether a frame has to wait for the next batch, because a hole separates it from the frames in this one.
     fn waits_for_next_batch(&self, header: &Header, batch: &ReadBatch) -> bool {
-        !batch.frames.is_empty() && self.hole_before(header).is_some()
+        !batch.frames.is_empty() && self.hole_before(RunningTotals::before(header)).is_some()
     }
 
-    /// Moves the position to a frame, and reports any hole before it.
-    fn move_to(&mut self, header: &Header, batch: &mut ReadBatch) {
-        if let Some(lost) = self.hole_before(header) {
-            self.report_hole(header.seq, lost, batch);
+    /// Moves the position to a frame or to the synced end, and reports any hole before it.
+    fn move_to(&mut self, target: RunningTotals, batch: &mut ReadBatch) {
+        if let Some(lost) = self.hole_before(target) {
+            self.report_hole(target.next_seq, lost, batch);
         }
         self.skipped_unreadable = false;
-        self.next = header.seq;
-        self.items = Some(header.items_before);
+        self.next_seq = target.next_seq;
+        self.items_before = Some(target.items);
     }
 
     fn add_to_batch(&mut self, header: &Header, frame: Frame, batch: &mut ReadBatch, bytes_left: &mut usize) {
         /// A frame counts as if it were compressed by at most this factor, which bounds a decompressed batch.
         const RATIO_MAX: usize = 32;
         *bytes_left = bytes_left.saturating_sub(frame.payload.len().max(frame.raw_len as usize / RATIO_MAX).max(1));
-        self.next = header.seq + 1;
+        self.next_seq = header.seq + 1;
         self.bytes = header.bytes_before + frame.payload.len() as u64;
         self.tried.clear();
-        self.items = Some(header.items_before + u64::from(header.items));
+        self.items_before = Some(header.items_before + u64::from(header.items));
         batch.frames.push(frame);
     }
+}
+
+/// Returns the group in memory that has the first frame from `seq` on, unless that frame may be on the disk only.
+fn group_at(visible: &VisibleState, seq: u64) -> Option<&Arc<SyncedGroup>> {
+    let index = visible.groups.partition_point(|group| group.next_seq <= seq);
+    let group = visible.groups.get(index)?;
+    let precedes_all_groups = index == 0 && seq < group.first_seq;
+    if precedes_all_groups { None } else { Some(group) }
+}
+
+/// Adds the parts of a hole to `parts`. `items_at_end` counts all records of the WAL up to the end of the hole.
+///
+/// If the hole has the records 100 to 130, a cursor with 110 `items` splits it into parts of 10 and 20 records.
+fn split_at_cursors(hole: Skipped, items_at_end: u64, mut cursors: Vec<Cursor>, parts: &mut Vec<Skipped>) {
+    cursors.sort_by_key(|cursor| cursor.seq);
+    let mut rest = hole;
+    for cursor in cursors {
+        if rest.from < cursor.seq && cursor.seq < rest.to {
+            let items_after = items_at_end.saturating_sub(cursor.items).min(rest.items);
+            parts.push(Skipped { to: cursor.seq, items: rest.items - items_after, ..rest });
+            rest = Skipped { from: cursor.seq, items: items_after, ..rest };
+        }
+    }
+    parts.push(rest);
 }
 
 /// Returns the totals after a frame, with that frame's time and without an offset.

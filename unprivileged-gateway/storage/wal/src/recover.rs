@@ -303,13 +303,13 @@ fn segment_from_header(segment_file: &SegmentFile, end: u64) -> Segment {
 struct Hole {
     at: u64,
     bytes: u64,
-    from: u64,
+    from_seq: u64,
     /// The next readable sequence number, or `None` if nothing readable follows in this segment.
-    to: Option<u64>,
+    to_seq: Option<u64>,
 }
 
 /// A hole at the end of a segment, so that no later record shows how many frames it held.
-struct OpenHole {
+struct TrailingHole {
     first_seq: u64,
     bytes: u64,
     in_tail: bool,
@@ -328,7 +328,7 @@ struct SegmentFindings {
 impl SegmentFindings {
     fn add_marker(&mut self, marker: &Marker) {
         self.synced = self.synced.max(marker.synced);
-        close_hole(&mut self.holes, marker.next_seq);
+        close_holes(&mut self.holes, marker.next_seq);
         self.expected_seq = self.expected_seq.max(marker.next_seq);
         if self.segment.first_seq == UNKNOWN_SEQ {
             self.segment.first_seq = marker.next_seq;
@@ -337,12 +337,12 @@ impl SegmentFindings {
     }
 
     fn add_hole(&mut self, at: u64, bytes: u64) {
-        self.holes.push(Hole { at, bytes, from: self.expected_seq, to: None });
+        self.holes.push(Hole { at, bytes, from_seq: self.expected_seq, to_seq: None });
     }
 
     fn add_record(&mut self, record: &scan::ScannedRecord) {
         self.synced = self.synced.max(record.header.synced);
-        close_hole(&mut self.holes, record.header.seq);
+        close_holes(&mut self.holes, record.header.seq);
         if record.header.kind == kind::FRAME {
             note_point(&mut self.segment, record.at, &record.header);
             self.expected_seq = record.header.seq + 1;
@@ -359,57 +359,62 @@ struct Walk {
     torn: Vec<SeqRange>,
     damaged: Vec<SeqRange>,
     unreadable: u64,
-    open_holes: Vec<OpenHole>,
+    trailing_holes: Vec<TrailingHole>,
     frames_seen: bool,
     /// The index of the first segment of which more than the header was read.
     first_walked: Option<usize>,
     /// The offset after the base snapshot.
     snapshot_end: u64,
     /// The offset after the last intact record of each segment, including the tail.
-    whole_ends: BTreeMap<u64, u64>,
+    intact_ends: BTreeMap<u64, u64>,
 }
 
 impl Walk {
     /// Reads all records of a segment, replays them from the base on, and returns its entry for the segment table.
+    ///
+    /// A stated end is both the end of the scan and the synced offset. Without one, the whole file is scanned, and its
+    /// own contents say how far it was synced. The entry ends at the synced offset, which hides the tail from readers.
     fn walk_segment(&mut self, segment_file: &SegmentFile, stated_end: Option<u64>, base: Option<u64>) -> Segment {
         let synced_at_rename = segment_file.header.as_ref().map_or(0, |header| header.synced_before_rename);
-        let end = stated_end.unwrap_or(segment_file.bytes.max(synced_at_rename));
-        let segment = segment_from_header(segment_file, end);
+        // If the file is shorter than it was when it was synced, the missing part is scanned as a hole.
+        let scan_end = stated_end.unwrap_or(segment_file.bytes.max(synced_at_rename));
+        let segment = segment_from_header(segment_file, scan_end);
         let Some(nonce) = segment_file.nonce else {
-            self.note_unreadable_segment(segment_file.bytes, end);
+            self.note_unreadable_segment(segment_file.bytes, scan_end);
             return Segment { end: stated_end.unwrap_or(0), ..segment };
         };
 
-        let mut scanner = Scanner::new(segment_file.file.clone(), segment_file.n, nonce, segment_file.data_at, end);
+        let mut scanner =
+            Scanner::new(segment_file.file.clone(), segment_file.n, nonce, segment_file.data_at, scan_end);
         let mut findings =
             SegmentFindings { expected_seq: segment.first_seq, segment, holes: Vec::new(), synced: synced_at_rename };
-        let first_tail = self.tail.len();
+        let earlier_tail_len = self.tail.len();
         loop {
             match scanner.next() {
                 ScanStep::End => break,
                 ScanStep::Marker(marker) => findings.add_marker(&marker),
                 ScanStep::Bad { from, to } => findings.add_hole(from, to - from),
                 ScanStep::Record(record) => {
-                    self.whole_ends.insert(segment_file.n, scanner.at);
+                    self.intact_ends.insert(segment_file.n, scanner.at);
                     findings.add_record(&record);
                     self.apply_record(segment_file, nonce, &record, base);
                 }
             }
             // Records enter the tail as they are read. Removing the synced ones after each step keeps it short.
-            self.remove_synced_from_tail(first_tail, stated_end.unwrap_or(findings.synced));
+            self.remove_synced_from_tail(earlier_tail_len, stated_end.unwrap_or(findings.synced));
         }
 
         let synced = stated_end.unwrap_or(findings.synced);
-        self.remove_synced_from_tail(first_tail, synced);
+        self.remove_synced_from_tail(earlier_tail_len, synced);
         self.classify_holes(findings.holes, synced);
-        self.skip_numbers_past_end(segment_file, nonce, end);
-        Segment { end: synced.min(end), ..findings.segment }
+        self.skip_numbers_past_end(segment_file, nonce, scan_end);
+        Segment { end: synced.min(scan_end), ..findings.segment }
     }
 
     /// Counts a whole segment as one hole, because no checksum can be verified without its nonce.
     fn note_unreadable_segment(&mut self, bytes: u64, end: u64) {
         if bytes > 0 && end > 0 {
-            self.open_holes.push(OpenHole { first_seq: self.state.next_seq, bytes, in_tail: true });
+            self.trailing_holes.push(TrailingHole { first_seq: self.state.next_seq, bytes, in_tail: true });
             self.unreadable += bytes;
         }
     }
@@ -500,14 +505,14 @@ impl Walk {
         for hole in holes {
             let in_tail = hole.at >= synced;
             self.unreadable += hole.bytes;
-            match hole.to {
-                Some(to) if to > hole.from => {
+            match hole.to_seq {
+                Some(to) if to > hole.from_seq => {
                     let list = if in_tail { &mut self.torn } else { &mut self.damaged };
-                    list.push(SeqRange { from: hole.from, to });
+                    list.push(SeqRange { from: hole.from_seq, to });
                 }
                 // No sequence number is missing, so the hole held no frame.
                 Some(_) => {}
-                None => self.open_holes.push(OpenHole { first_seq: hole.from, bytes: hole.bytes, in_tail }),
+                None => self.trailing_holes.push(TrailingHole { first_seq: hole.from_seq, bytes: hole.bytes, in_tail }),
             }
         }
     }
@@ -520,11 +525,11 @@ impl Walk {
         }
     }
 
-    /// Skips as many sequence numbers as the open holes could have held, and lists them as torn or damaged.
-    fn close_open_holes(&mut self) {
-        let skipped: u64 = self.open_holes.iter().map(|hole| hole.bytes / HEADER_BYTES as u64 + 1).sum();
+    /// Skips as many sequence numbers as the trailing holes could have held, and lists them as torn or damaged.
+    fn skip_numbers_of_trailing_holes(&mut self) {
+        let skipped: u64 = self.trailing_holes.iter().map(|hole| hole.bytes / HEADER_BYTES as u64 + 1).sum();
         self.state.next_seq += skipped;
-        for hole in &self.open_holes {
+        for hole in &self.trailing_holes {
             let list = if hole.in_tail { &mut self.torn } else { &mut self.damaged };
             list.push(SeqRange { from: hole.first_seq.max(1), to: self.state.next_seq });
         }
@@ -535,7 +540,7 @@ impl Walk {
         let past_every_record = u64::MAX;
         self.remove_synced_from_tail(0, past_every_record);
         for segment in segments {
-            segment.end = segment.end.max(self.whole_ends.get(&segment.n).copied().unwrap_or(0));
+            segment.end = segment.end.max(self.intact_ends.get(&segment.n).copied().unwrap_or(0));
         }
     }
 
@@ -563,12 +568,12 @@ fn received_range(record: &scan::ScannedRecord) -> Option<ReceivedRange> {
 }
 
 /// Ends the holes that are still open at `seq`, the first sequence number that is readable after them.
-fn close_hole(holes: &mut [Hole], seq: u64) {
+fn close_holes(holes: &mut [Hole], seq: u64) {
     for hole in holes.iter_mut().rev() {
-        if hole.to.is_some() {
+        if hole.to_seq.is_some() {
             break;
         }
-        hole.to = Some(seq);
+        hole.to_seq = Some(seq);
     }
 }
 
@@ -582,12 +587,13 @@ fn note_point(segment: &mut Segment, at: u64, header: &Header) {
 /// Moves the findings of the walk into `recovered` and its report.
 fn finish(recovered: &mut RecoveredLog, mut walk: Walk, base: Option<u64>, segment_files: &[SegmentFile]) {
     walk.raise_totals_to_cursors();
-    walk.close_open_holes();
+    walk.skip_numbers_of_trailing_holes();
     if recovered.frozen.is_some() {
         walk.accept_tail_in_place(&mut recovered.segments);
     }
 
     set_upper_bounds(&mut recovered.segments, walk.first_walked, &walk.state);
+    // The snapshot of the base counts only if it lies in the synced part of its segment.
     if let Some(segment) = recovered.segments.iter().find(|segment| Some(segment.n) == base)
         && segment.end >= walk.snapshot_end
     {
@@ -595,13 +601,7 @@ fn finish(recovered: &mut RecoveredLog, mut walk: Walk, base: Option<u64>, segme
     }
     recovered.report.state = walk.state_found(base, segment_files);
 
-    // Frames are sorted and deduplicated. State records follow them in their original order.
-    let (mut frames, others): (Vec<_>, Vec<_>) =
-        walk.tail.into_iter().partition(|record| record.header.kind == kind::FRAME);
-    frames.sort_by_key(|record| record.header.seq);
-    frames.dedup_by_key(|record| record.header.seq);
-    recovered.report.tail_frames = frames.len() as u64;
-    recovered.tail = frames.into_iter().chain(others).collect();
+    set_tail(recovered, walk.tail);
 
     walk.torn.truncate(RANGES_MAX);
     walk.damaged.truncate(RANGES_MAX);
@@ -612,21 +612,31 @@ fn finish(recovered: &mut RecoveredLog, mut walk: Walk, base: Option<u64>, segme
     recovered.base = base;
 }
 
+/// Stores the tail in the order in which it is copied: each frame once, by number, and then the state records.
+fn set_tail(recovered: &mut RecoveredLog, tail: Vec<UnsyncedRecord>) {
+    let (mut frames, others): (Vec<_>, Vec<_>) = tail.into_iter().partition(|record| record.header.kind == kind::FRAME);
+    frames.sort_by_key(|record| record.header.seq);
+    frames.dedup_by_key(|record| record.header.seq);
+    recovered.report.tail_frames = frames.len() as u64;
+    recovered.tail = frames.into_iter().chain(others).collect();
+}
+
 /// Sets each segment's upper bound. An unread segment holds nothing at or above its successor's first sequence number.
 /// One whose header is lost is assumed to be empty and to directly precede its successor.
 fn set_upper_bounds(segments: &mut [Segment], first_walked: Option<usize>, state: &LiveState) {
-    let walked = first_walked.unwrap_or(segments.len());
-    let mut next = RunningTotals { next_seq: state.next_seq, items: state.items, bytes: state.bytes };
+    let mut successor = RunningTotals { next_seq: state.next_seq, items: state.items, bytes: state.bytes };
     for (i, segment) in segments.iter_mut().enumerate().rev() {
-        if i < walked || !segment.is_readable() {
-            segment.upper = segment.upper.max(next.next_seq);
+        let is_unread = first_walked.is_none_or(|first| i < first);
+        if is_unread || !segment.is_readable() {
+            segment.upper = segment.upper.max(successor.next_seq);
         }
         if segment.first_seq == UNKNOWN_SEQ {
-            segment.first_seq = next.next_seq;
-            segment.items_before = next.items;
-            segment.bytes_before = next.bytes;
+            segment.first_seq = successor.next_seq;
+            segment.items_before = successor.items;
+            segment.bytes_before = successor.bytes;
         }
         segment.upper = segment.upper.max(segment.first_seq);
-        next = RunningTotals { next_seq: segment.first_seq, items: segment.items_before, bytes: segment.bytes_before };
+        successor =
+            RunningTotals { next_seq: segment.first_seq, items: segment.items_before, bytes: segment.bytes_before };
     }
 }

@@ -174,19 +174,17 @@ impl VisibleState {
         times.into_iter().flatten().max()
     }
 
-    pub(crate) fn destination(&self, r: &RegisteredDestination) -> DestinationStats {
-        let synced = r.synced.map_or(0, |cursor| cursor.seq);
-        let older = self.segments.len().saturating_sub(1);
-        let holds_segments = self.segments[..older]
-            .iter()
-            .filter(|segment| segment.upper > synced && segment.upper > segment.first_seq)
-            .count();
+    pub(crate) fn destination(&self, registered: &RegisteredDestination) -> DestinationStats {
+        let synced = registered.synced.map_or(0, |cursor| cursor.seq);
+        let all_but_newest = &self.segments[..self.segments.len().saturating_sub(1)];
+        let holds_segments =
+            all_but_newest.iter().filter(|segment| segment.upper > synced && segment.upper > segment.first_seq).count();
         DestinationStats {
-            id: r.id(),
-            configured: r.configured,
-            registered_at: r.registered_at,
-            cursor: r.cursor,
-            waiting: self.waiting(&r.cursor),
+            id: registered.id(),
+            configured: registered.configured,
+            registered_at: registered.registered_at,
+            cursor: registered.cursor,
+            waiting: self.waiting(&registered.cursor),
             holds_segments,
         }
     }
@@ -203,11 +201,16 @@ impl VisibleState {
 
         // The search index has no cursor, but needs its frames as a destination does.
         let passed = self.followed_from.map_or(passed, |seq| seq.min(passed));
-        while let Some(old) =
-            self.remove_oldest_group_if(|state, oldest| state.should_evict(oldest, limit, passed, spares.is_empty()))
-        {
+        while let Some(oldest) = self.groups.front() {
+            let needs_buffer = spares.is_empty();
+            if !self.should_evict(oldest, limit, passed, needs_buffer) {
+                break;
+            }
+            let evicted = self.remove_oldest_group();
             // A buffer can be reused only if no reader still refers to it.
-            if let Some(Ok(buf)) = Arc::into_inner(old).map(|group| group.bytes.try_into_mut()) {
+            if let Some(unshared) = evicted.and_then(Arc::into_inner)
+                && let Ok(buf) = unshared.bytes.try_into_mut()
+            {
                 spares.extend(reusable_buffer(buf));
             }
         }
@@ -257,9 +260,14 @@ impl VisibleState {
         if !condition(self, oldest) {
             return None;
         }
+        self.remove_oldest_group()
+    }
+
+    fn remove_oldest_group(&mut self) -> Option<Arc<SyncedGroup>> {
+        let oldest = self.groups.pop_front()?;
         self.group_memory -= oldest.capacity;
         self.filled_bytes -= oldest.bytes.len();
-        self.groups.pop_front()
+        Some(oldest)
     }
 }
 

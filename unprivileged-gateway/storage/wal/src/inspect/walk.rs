@@ -99,7 +99,7 @@ pub struct Walk<'a> {
     /// Frames below this number are skipped.
     from: u64,
     /// The next frame has at least this number.
-    next: u64,
+    next_seq: u64,
     repeated: u64,
     /// The index of the first segment that has not been opened.
     next_to_open: usize,
@@ -107,9 +107,17 @@ pub struct Walk<'a> {
 }
 
 struct OpenSegment {
+    /// An index into [`LogView::segments`].
     index: usize,
     scanner: Scanner,
     next_frame: Option<Box<ScannedRecord>>,
+}
+
+/// The next frame of the segment `open[slot]`. The order is by sequence number, and then by slot.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct NextFrame {
+    seq: u64,
+    slot: usize,
 }
 
 impl<'a> Walk<'a> {
@@ -117,12 +125,22 @@ impl<'a> Walk<'a> {
         let first_with_frames = view.segments.iter().position(|s| s.upper > from).unwrap_or(view.segments.len());
         // Frames are numbered from 1. A walk from 0 visits every segment, whatever is known about its frames.
         let next_to_open = if from == 0 { 0 } else { first_with_frames };
-        Walk { view, from, next: from, repeated: 0, next_to_open, open: Vec::new() }
+        Walk { view, from, next_seq: from, repeated: 0, next_to_open, open: Vec::new() }
     }
 
     /// The number of duplicate frames that were skipped.
     pub fn repeated(&self) -> u64 {
         self.repeated
+    }
+
+    fn lowest_frame(&self) -> Option<NextFrame> {
+        let slots = self.open.iter().enumerate();
+        slots.filter_map(|(slot, open)| Some(NextFrame { seq: open.next_frame.as_ref()?.header.seq, slot })).min()
+    }
+
+    fn should_open_next(&self, lowest: Option<NextFrame>) -> bool {
+        let Some(unopened) = self.view.segments.get(self.next_to_open) else { return false };
+        lowest.is_none_or(|frame| unopened.info.first_seq <= frame.seq)
     }
 
     /// Opens the next segment. Returns an unreadable range if none of it can be read.
@@ -167,35 +185,35 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Reads one record of `self.open[i]`, and returns what is to be reported at once, if anything. A frame is kept
+    /// Reads one record of `self.open[slot]`, and returns what is to be reported at once, if anything. A frame is kept
     /// for the merge instead, and a segment that has ended is closed.
-    fn step(&mut self, i: usize) -> Option<Found> {
-        let open = &mut self.open[i];
+    fn read_record(&mut self, slot: usize) -> Option<Found> {
+        let open = &mut self.open[slot];
         let index = open.index;
         let segment = &self.view.segments[open.index];
-        let found = open.scanner.next();
-        if let scan::ScanStep::Record(r) = &found {
-            self.view.read.fetch_add(r.header.record_bytes() as u64, Relaxed);
+        let step = open.scanner.next();
+        if let scan::ScanStep::Record(scanned) = &step {
+            self.view.read.fetch_add(scanned.header.record_bytes() as u64, Relaxed);
         }
-        match found {
+        match step {
             scan::ScanStep::End => {
-                self.open.remove(i);
+                self.open.remove(slot);
                 None
             }
             scan::ScanStep::Marker(_) => None,
             scan::ScanStep::Bad { from, to } => {
                 Some(unreadable(index, segment, from, to, "checksum or length is wrong"))
             }
-            scan::ScanStep::Record(r) if r.header.kind == kind::FRAME => {
-                if r.header.seq >= self.next.max(FIRST_SEQ) {
-                    open.next_frame = Some(r);
-                } else if r.header.seq >= self.from {
+            scan::ScanStep::Record(scanned) if scanned.header.kind == kind::FRAME => {
+                if scanned.header.seq >= self.next_seq.max(FIRST_SEQ) {
+                    open.next_frame = Some(scanned);
+                } else if scanned.header.seq >= self.from {
                     self.repeated += 1;
                 }
                 None
             }
-            scan::ScanStep::Record(r) if r.header.kind == kind::PADDING => None,
-            scan::ScanStep::Record(r) => Some(locate(index, segment, &r)),
+            scan::ScanStep::Record(scanned) if scanned.header.kind == kind::PADDING => None,
+            scan::ScanStep::Record(scanned) => Some(locate(index, segment, &scanned)),
         }
     }
 }
@@ -206,18 +224,16 @@ impl Iterator for Walk<'_> {
     fn next(&mut self) -> Option<Found> {
         loop {
             // First, every open segment is read up to its next frame.
-            if let Some(i) = self.open.iter().position(|s| s.next_frame.is_none()) {
-                if let Some(found) = self.step(i) {
+            if let Some(slot) = self.open.iter().position(|s| s.next_frame.is_none()) {
+                if let Some(found) = self.read_record(slot) {
                     return Some(found);
                 }
                 continue;
             }
 
             // Then the next segment is opened, if it may hold a frame that comes before all of those.
-            let seq = |s: &OpenSegment| s.next_frame.as_ref().map_or(u64::MAX, |r| r.header.seq);
-            let lowest = self.open.iter().enumerate().map(|(i, s)| (seq(s), i)).min();
-            let unopened = self.view.segments.get(self.next_to_open);
-            if unopened.is_some_and(|segment| lowest.is_none_or(|(seq, _)| segment.info.first_seq <= seq)) {
+            let lowest = self.lowest_frame();
+            if self.should_open_next(lowest) {
                 if let Some(found) = self.open_next() {
                     return Some(found);
                 }
@@ -225,15 +241,15 @@ impl Iterator for Walk<'_> {
             }
 
             // Finally, the lowest frame is returned, unless another segment has already supplied it.
-            let (_, i) = lowest?;
-            let open = &mut self.open[i];
-            let Some(r) = open.next_frame.take() else { continue };
-            if r.header.seq < self.next {
+            let slot = lowest?.slot;
+            let open = &mut self.open[slot];
+            let Some(scanned) = open.next_frame.take() else { continue };
+            if scanned.header.seq < self.next_seq {
                 self.repeated += 1;
                 continue;
             }
-            self.next = r.header.seq + 1;
-            return Some(locate(open.index, &self.view.segments[open.index], &r));
+            self.next_seq = scanned.header.seq + 1;
+            return Some(locate(open.index, &self.view.segments[open.index], &scanned));
         }
     }
 }
@@ -255,48 +271,48 @@ fn unreadable(index: usize, segment: &SegmentRange, from: u64, to: u64, why: &st
     })
 }
 
-fn locate(index: usize, segment: &SegmentRange, r: &ScannedRecord) -> Found {
-    let bytes = r.header.record_bytes() as u64;
-    match decode(r) {
+fn locate(index: usize, segment: &SegmentRange, scanned: &ScannedRecord) -> Found {
+    let bytes = scanned.header.record_bytes() as u64;
+    match decode(scanned) {
         Ok(entry) => Found::Record(LocatedRecord {
             segment: index,
             file: segment.info.file.clone(),
-            at: r.at,
+            at: scanned.at,
             bytes,
-            epoch: r.header.epoch,
+            epoch: scanned.header.epoch,
             entry,
         }),
-        Err(why) => unreadable(index, segment, r.at, r.at + bytes, why),
+        Err(why) => unreadable(index, segment, scanned.at, scanned.at + bytes, why),
     }
 }
 
 /// Decodes a record. Its checksums are valid, so an invalid record was written that way.
-fn decode(r: &ScannedRecord) -> Result<Entry, &'static str> {
-    let h = &r.header;
-    let entry = match h.kind {
-        kind::FRAME => return frame(h, r).map(|f| Entry::Frame(Box::new(f))),
-        kind::SNAPSHOT => LiveState::read(&r.payload).map(|s| Entry::Snapshot {
+fn decode(scanned: &ScannedRecord) -> Result<Entry, &'static str> {
+    let header = &scanned.header;
+    let entry = match header.kind {
+        kind::FRAME => return frame(header, scanned).map(|f| Entry::Frame(Box::new(f))),
+        kind::SNAPSHOT => LiveState::read(&scanned.payload).map(|s| Entry::Snapshot {
             next_seq: s.next_seq,
             destinations: s.destinations.len(),
             streams: s.marks.len(),
         }),
-        kind::DESTINATION => destination(&r.payload),
+        kind::DESTINATION => destination(&scanned.payload),
         kind::CURSOR => {
-            let mut t = Take(&r.payload);
+            let mut t = Take(&scanned.payload);
             t.u64().zip(Cursor::read(&mut t)).map(|(uid, cursor)| Entry::Cursor { uid, cursor })
         }
-        kind::GAP => gap(&r.payload),
+        kind::GAP => gap(&scanned.payload),
         kind => Some(Entry::Unknown { kind }),
     };
     entry.ok_or("the checksum is valid, but the payload cannot be decoded")
 }
 
-fn frame(h: &Header, r: &ScannedRecord) -> Result<Frame, &'static str> {
-    let (origin, done) = record::read_ext(&r.ext).ok_or("the origin or done set cannot be decoded")?;
-    if xxhash_rust::xxh3::xxh3_128(&r.payload) != h.hash {
+fn frame(header: &Header, scanned: &ScannedRecord) -> Result<Frame, &'static str> {
+    let (origin, done) = record::read_ext(&scanned.ext).ok_or("the origin or done set cannot be decoded")?;
+    if xxhash_rust::xxh3::xxh3_128(&scanned.payload) != header.hash {
         return Err("the checksum is valid, but the content hash does not match");
     }
-    Ok(Frame::of(h, origin, done, r.payload.clone()))
+    Ok(Frame::of(header, origin, done, scanned.payload.clone()))
 }
 
 fn destination(payload: &[u8]) -> Option<Entry> {
