@@ -85,20 +85,12 @@ pub(super) fn run(
     runtime: &Handle,
     config: &Config,
     request: &ReleaseRequest,
-    frames: &FrameSearch,
+    find_ranges: &FrameSearch,
     progress: &watch::Sender<ReleaseResponse>,
 ) -> Result<(), String> {
-    let all = config.send.all().map(|(name, to)| (DestinationId::new(to.kind().name(), name), to));
-    let is_named = |id: &DestinationId| request.destination.is_empty() || request.destination == id.as_str();
-    let destinations: Vec<(DestinationId, DestinationRef<'_>)> = all.filter(|(id, _)| is_named(id)).collect();
-    // Unless the request names one rule, the result lists every destination that allows releases, even if it gets
-    // nothing.
+    let destinations = requested_destinations(config, request);
     if request.rule.is_empty() {
-        for (id, to) in &destinations {
-            if to.routing().release_route().is_some() || to.tail_sampling().is_some() {
-                ensure_row(progress, id);
-            }
-        }
+        list_destinations(progress, &destinations);
     }
 
     let matcher = Matcher::new(&request.selection);
@@ -106,6 +98,7 @@ pub(super) fn run(
     let finder = RecordFinder { matcher: &matcher, files: &files };
     let deadline = Instant::now() + TIME_MAX;
     for signal in [Signal::Traces, Signal::Logs] {
+        // The WALs of a signal share one limit, so each search gets what the previous one has left.
         let mut allowance = RECORDS_MAX;
         for shard in releases.store.shards(signal) {
             let targets = destinations
@@ -122,7 +115,8 @@ pub(super) fn run(
                 CopyWriter { releases, runtime, shard, progress, is_dry_run, unsynced: Vec::new(), unsynced_bytes: 0 };
             let mut search = ShardSearch { finder, targets, writer, allowance, deadline };
             let assembler = file_lines::assembler(file_lines::open_line_bytes(config), OTLP_LINE_BYTES);
-            search.run(&frames(signal, &shard.log)?, &assembler)?;
+            let ranges = find_ranges(signal, &shard.log)?;
+            search.run(&ranges, &assembler)?;
             for target in search.targets.iter().filter(|target| target.has_rules()) {
                 ensure_row(progress, &target.id);
             }
@@ -130,6 +124,24 @@ pub(super) fn run(
         }
     }
     Ok(())
+}
+
+/// Returns the destination that the request names, or all of them if it names none.
+fn requested_destinations<'a>(
+    config: &'a Config,
+    request: &ReleaseRequest,
+) -> Vec<(DestinationId, DestinationRef<'a>)> {
+    let all = config.send.all().map(|(name, to)| (DestinationId::new(to.kind().name(), name), to));
+    all.filter(|(id, _)| request.destination.is_empty() || request.destination == id.as_str()).collect()
+}
+
+/// Lists each destination that allows releases in the result, even if it will get nothing.
+fn list_destinations(progress: &watch::Sender<ReleaseResponse>, destinations: &[(DestinationId, DestinationRef<'_>)]) {
+    for (id, to) in destinations {
+        if to.routing().release_route().is_some() || to.tail_sampling().is_some() {
+            ensure_row(progress, id);
+        }
+    }
 }
 
 /// Notes in the result how far back the WALs reach. So far its only node is this one.
@@ -212,7 +224,7 @@ impl RecordFinder<'_> {
         let may_match = self.may_match(&payload, &chunk.decoded);
 
         let mut collector =
-            RecordCollector { finder: self, closing: intake_meta, targets, keep, file: None, extracts: Vec::new() };
+            RecordCollector { finder: self, frame_meta: intake_meta, targets, keep, file: None, extracts: Vec::new() };
         // Even a frame that cannot match ends the unfinished lines of earlier chunks that have waited too long.
         chunk.close_overdue(assembler, &mut |line| collector.add_line(&line, true));
         if !may_match {
@@ -242,7 +254,7 @@ impl RecordFinder<'_> {
 struct RecordCollector<'a, 'k> {
     finder: RecordFinder<'a>,
     /// The metadata of the frame that is being read.
-    closing: &'a IntakeMetadata,
+    frame_meta: &'a IntakeMetadata,
     targets: Range<usize>,
     keep: Keep<'k>,
     file: Option<CurrentFile>,
@@ -256,6 +268,19 @@ struct CurrentFile {
     intake_meta: IntakeMetadata,
     /// The extracts from this index on hold lines of this file.
     first_extract: usize,
+}
+
+impl CurrentFile {
+    /// Returns the extract with this file's lines for a target, and adds an empty one if there is none.
+    fn ensure_extract<'e>(&self, extracts: &'e mut Vec<Extract>, target: usize) -> &'e mut Extract {
+        let end = extracts.len();
+        if let Some(index) = (self.first_extract..end).find(|index| extracts[*index].target == target) {
+            return &mut extracts[index];
+        }
+        let intake_meta = self.intake_meta.clone();
+        extracts.push(Extract { target, kind: FrameKind::LogRecords, intake_meta, body: Vec::new(), items: 0 });
+        &mut extracts[end]
+    }
 }
 
 impl RecordCollector<'_, '_> {
@@ -282,13 +307,14 @@ impl RecordCollector<'_, '_> {
         if self.file.as_ref().is_some_and(|file| !Arc::ptr_eq(&file.source, &line.source)) {
             self.file = None;
         }
-        let CurrentFile { intake_meta, labels, first_extract, .. } = self.file.get_or_insert_with(|| CurrentFile {
+        let file = self.file.get_or_insert_with(|| CurrentFile {
             source: line.source.clone(),
             labels: labels_of(self.finder.files, &line.source),
-            intake_meta: metadata_of_lines(self.closing, &line.source),
+            intake_meta: metadata_of_lines(self.frame_meta, &line.source),
             first_extract: self.extracts.len(),
         });
 
+        let CurrentFile { intake_meta, labels, .. } = &*file;
         let fields = FrameFields::of(&intake_meta.source, intake_meta);
         if !self.finder.matcher.matches_line(fields, line, labels) {
             return true;
@@ -298,15 +324,9 @@ impl RecordCollector<'_, '_> {
             if !(self.keep)(target, &record, is_of_chunk) {
                 continue;
             }
-            let known = (*first_extract..self.extracts.len()).find(|at| self.extracts[*at].target == target);
-            let at = known.unwrap_or(self.extracts.len());
-            if known.is_none() {
-                let kind = FrameKind::LogRecords;
-                let intake_meta = intake_meta.clone();
-                self.extracts.push(Extract { target, kind, intake_meta, body: Vec::new(), items: 0 });
-            }
-            stored::write(&mut self.extracts[at].body, line);
-            self.extracts[at].items += 1;
+            let extract = file.ensure_extract(&mut self.extracts, target);
+            stored::write(&mut extract.body, line);
+            extract.items += 1;
         }
         true
     }
@@ -320,6 +340,16 @@ struct ShardSearch<'a> {
     /// The number of records that may still be copied.
     allowance: u64,
     deadline: Instant,
+}
+
+/// The outcome of searching one frame.
+struct SelectedRecords {
+    /// The records to copy, or `None` if the frame is malformed.
+    extracts: Option<Vec<Extract>>,
+    /// The number of records that an earlier copy already has.
+    released_earlier: u64,
+    /// Whether a record was omitted because the allowance is used up.
+    is_cut: bool,
 }
 
 impl ShardSearch<'_> {
@@ -364,13 +394,13 @@ impl ShardSearch<'_> {
                 }
                 // This is a copy, or an edge has released its records, which are then routed as released ones already.
                 Found::Frame(frame) if is_released(frame) => {}
-                Found::Frame(frame) if frame.seq >= range.seqs.start => return self.copy_from(frame, &mut assembler),
                 // A frame before the range is read only for the beginnings of lines that end within it.
-                Found::Frame(frame) => {
+                Found::Frame(frame) if frame.seq < range.seqs.start => {
                     if let Some(chunk) = Chunk::open(frame) {
                         chunk.read_open_lines(&mut assembler);
                     }
                 }
+                Found::Frame(frame) => return self.copy_from(frame, &mut assembler),
             }
             Ok(ControlFlow::Continue(()))
         })
@@ -407,9 +437,8 @@ impl ShardSearch<'_> {
         Ok(ControlFlow::Continue(()))
     }
 
-    /// Appends the copies of one frame's records. Breaks at the first record beyond the allowance.
-    fn copy_from(&mut self, frame: &Frame, assembler: &mut LineAssembler) -> Result<ControlFlow<()>, String> {
-        self.check_limits()?;
+    /// Finds the records of a frame that the targets still lack, and subtracts them from the allowance.
+    fn select_records(&mut self, frame: &Frame, assembler: &mut LineAssembler) -> SelectedRecords {
         let mut released_earlier = 0;
         let mut is_cut = false;
         for target in &mut self.targets {
@@ -431,6 +460,13 @@ impl ShardSearch<'_> {
             self.allowance -= 1;
             true
         });
+        SelectedRecords { extracts, released_earlier, is_cut }
+    }
+
+    /// Appends the copies of one frame's records. Breaks at the first record beyond the allowance.
+    fn copy_from(&mut self, frame: &Frame, assembler: &mut LineAssembler) -> Result<ControlFlow<()>, String> {
+        self.check_limits()?;
+        let SelectedRecords { extracts, released_earlier, is_cut } = self.select_records(frame, assembler);
 
         update_quietly(self.writer.progress, |response| {
             response.released_earlier += released_earlier;

@@ -2,6 +2,10 @@
 //!
 //! What a rule of `hold_back` has held can be released after the rule is gone. What a `where` has excluded can be
 //! released only while the destination has `release_ignores` or `hold_back`.
+//!
+//! A *route* is a compiled set of such conditions, and *wants* the records that pass them. With tail sampling, a
+//! *sampler* reads the WAL with its own cursor, and appends copies of the records that it keeps. A frame is *done* for
+//! the readers that must skip it. A record's *key* is a hash by which its copy is recognised.
 
 use super::{AppliedRules, PastRules};
 use crate::sampler_cursor::{cursor_of, is_sampled};
@@ -68,28 +72,56 @@ struct Sampling {
     holds_spans: bool,
 }
 
+impl Sampling {
+    /// Returns `None` if the destination has no sampler for this WAL.
+    fn of(shard: &SignalLog, id: &DestinationId, to: DestinationRef<'_>) -> Option<Sampling> {
+        if !is_sampled(to, shard.signal) {
+            return None;
+        }
+        let cursor = cursor_of(id);
+        let decided_seq = shard.log.cursor(&cursor).unwrap_or_default().seq;
+        Some(Sampling { cursor, decided_seq, holds_spans: shard.signal == Signal::Traces })
+    }
+}
+
+/// Which of the records that were not sent a release covers.
+enum Scope {
+    /// All of them, including those that `where` has excluded.
+    AllUnsent,
+    /// Those that any rule of `hold_back` has held.
+    AnyRule,
+    /// Those that the rule of `hold_back` with this name has held.
+    OneRule(String),
+}
+
 impl Routes {
     /// Returns `None` if the rules have held back nothing that can be released. Rules of another version that cannot be
-    /// compiled count as such. An empty `rule` stands for all.
-    fn new(rules: &AppliedRules, signal: Signal, rule: &str, overrides_where: bool) -> Option<Routes> {
-        let compile = |routing: Routing| Route::new(&routing.route().unwrap_or_default(), signal).ok();
-        let sent = compile(rules.routing())?;
+    /// compiled count as such.
+    fn new(rules: &AppliedRules, signal: Signal, scope: &Scope) -> Option<Routes> {
+        let sent = compile_route(&rules.routing(), signal)?;
         if rules.selector.is_empty() && rules.hold_back.is_empty() {
             return None;
         }
-        if overrides_where && rule.is_empty() {
+        if matches!(scope, Scope::AllUnsent) {
             return Some(Routes { sent, limit: None });
         }
 
         let mut hold_back = rules.hold_back.clone();
-        hold_back.retain(|name, held| held.signal.signal() == signal && (rule.is_empty() || name == rule));
+        hold_back.retain(|_, rule| rule.signal.signal() == signal);
+        if let Scope::OneRule(wanted) = scope {
+            hold_back.retain(|name, _| name == wanted);
+        }
         if hold_back.is_empty() {
             return None;
         }
-        let only_where = compile(Routing { selector: rules.selector.clone(), ..Routing::default() })?;
-        let only_hold_back = compile(Routing { hold_back, ..Routing::default() })?;
+        let only_where = compile_route(&Routing { selector: rules.selector.clone(), ..Routing::default() }, signal)?;
+        let only_hold_back = compile_route(&Routing { hold_back, ..Routing::default() }, signal)?;
         Some(Routes { sent, limit: Some(Limit { only_where, only_hold_back }) })
     }
+}
+
+fn compile_route(routing: &Routing, signal: Signal) -> Option<Route> {
+    Route::new(&routing.route().unwrap_or_default(), signal).ok()
 }
 
 impl Target {
@@ -105,28 +137,31 @@ impl Target {
         may_inherit: bool,
     ) -> Option<Target> {
         let signal = shard.signal;
-        let sampling = is_sampled(to, signal).then(|| {
-            let cursor = cursor_of(id);
-            let decided_seq = shard.log.cursor(&cursor).unwrap_or_default().seq;
-            Sampling { cursor, decided_seq, holds_spans: signal == Signal::Traces }
-        });
+        let sampling = Sampling::of(shard, id, to);
         let routing = to.routing();
-        let overrides_where = routing.can_release(signal) || sampling.is_some();
         let binding = routing.release_route().or(routing.route()).unwrap_or_default();
 
-        let name = rule.to_owned();
-        let compile = move |rules: &AppliedRules| Routes::new(rules, signal, &name, overrides_where).map(Rc::new);
-        let mut past = PastRules::new(releases.timeline(&shard.log, id), compile);
-        let has_rules = past.all().next().is_some();
-        let may_have_held = match sampling {
-            // What a sampler holds back belongs to no rule.
-            Some(_) => has_rules || rule.is_empty(),
-            None => has_rules || may_inherit,
+        let names_a_rule = !rule.is_empty();
+        let scope = if names_a_rule {
+            Scope::OneRule(rule.to_owned())
+        } else if routing.can_release(signal) || sampling.is_some() {
+            Scope::AllUnsent
+        } else {
+            Scope::AnyRule
         };
+        let timeline = releases.timeline(&shard.log, id);
+        let mut past = PastRules::new(timeline, move |rules| Routes::new(rules, signal, &scope).map(Rc::new));
+        let has_rules = past.all().next().is_some();
 
-        // The WAL does not say which of the spans that a rule selects the sampler would have kept.
-        let is_unknown = !rule.is_empty() && sampling.as_ref().is_some_and(|sampling| sampling.holds_spans);
-        if !may_have_held || is_unknown || !to.signals().contains(&signal) {
+        let may_release = match &sampling {
+            // The frames of a member that has left bring their own rules.
+            None => has_rules || may_inherit,
+            // The WAL does not say which of the spans that a rule selects the sampler would have kept.
+            Some(sampling) if names_a_rule => has_rules && !sampling.holds_spans,
+            // A sampler holds records back even without rules.
+            Some(_) => true,
+        };
+        if !may_release || !to.signals().contains(&signal) {
             return None;
         }
 
@@ -161,25 +196,28 @@ impl Target {
     }
 
     fn held_in(&mut self, log: &Log, frame: &Frame) -> Held {
-        if let Some(sampling) = &self.sampling {
-            // The sampler may yet copy the records.
-            if frame.seq >= sampling.decided_seq {
-                return Held::Nothing;
-            }
-            // Spans that are left to a sampler are stored as if they were delivered. They are held back unless the
-            // sampler has skipped the frame too.
-            if sampling.holds_spans && frame.was_delivered(&self.id) {
-                return if frame.is_done(&sampling.cursor) { Held::Nothing } else { Held::Everything };
-            }
-            // A member that leaves does not hand over what its sampler has copied.
-            if frame.is_done(&self.id) {
-                return Held::Nothing;
-            }
-        } else if log.is_handed_over(frame.seq) {
-            // The successor releases these records.
+        let Some(sampling) = &self.sampling else {
+            // The member that has taken over a frame releases its records.
+            return if log.is_handed_over(frame.seq) { Held::Nothing } else { self.held_by_rules(frame) };
+        };
+
+        // The sampler may yet copy the records.
+        if frame.seq >= sampling.decided_seq {
             return Held::Nothing;
         }
+        // Spans that are left to a sampler are stored as if they were delivered. They are held back unless the
+        // sampler has skipped the frame too.
+        if sampling.holds_spans && frame.was_delivered(&self.id) {
+            return if frame.is_done(&sampling.cursor) { Held::Nothing } else { Held::Everything };
+        }
+        // A member that leaves does not hand over what its sampler has copied.
+        if frame.is_done(&self.id) {
+            return Held::Nothing;
+        }
+        self.held_by_rules(frame)
+    }
 
+    fn held_by_rules(&mut self, frame: &Frame) -> Held {
         match self.past.of(frame) {
             Some(routes) => Held::By(routes.clone()),
             None => Held::Nothing,
