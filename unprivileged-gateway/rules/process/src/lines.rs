@@ -3,6 +3,8 @@
 //! Most stages that write labels give the same result for all records of a file. [`FileRules`] computes that result
 //! once, and it is stored with the frame. Only a stage that depends on the record, or that concerns one of the record's
 //! own fields, runs again for each record.
+//!
+//! A record inherits the labels of its file. A label of its own overrides the file's, and an empty one hides it.
 
 use crate::effect::Effect;
 use crate::forms::{FrameFields, LineRecord, OwnPart};
@@ -25,7 +27,7 @@ use xxhash_rust::xxh3::xxh3_64;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct FileSource<'a> {
     pub frame: FrameFields<'a>,
-    /// Whether its records can have labels and metadata of their own without a parser.
+    /// Whether its records can have labels and metadata of their own without a parser, as pushed records can.
     pub has_fields: bool,
     /// Whether its lines are a container runtime's records.
     pub is_pods: bool,
@@ -92,13 +94,22 @@ impl<'a> FileStage<'a> {
         if self.rule.selects(&file) == Ok(true) { Some(parser) } else { None }
     }
 
+    /// Whether `where` selects a record. The decision for the file holds unless the record has labels of its own.
+    #[inline]
+    fn selects(&self, draft: &Draft<'_>, frame: FrameFields<'_>, tally: &mut RuleTally<'_>) -> bool {
+        if self.selected == Selected::DependsOnRecord || !draft.record.labels.is_empty() {
+            return tally.selects(&draft.as_record(frame, &self.labels));
+        }
+        self.selected == Selected::All
+    }
+
     /// Whether it may give a record labels or fields that its file does not have.
     fn may_add_fields(&self) -> bool {
         let rule = self.rule;
         match self.selected {
             Selected::Nothing => false,
             Selected::All => rule.kind.makes_fields(),
-            // What a stage writes to only some records becomes their own.
+            // What a stage writes to only some records becomes their own. One that cannot drop is assumed to write.
             Selected::DependsOnRecord => rule.kind.makes_fields() || !rule.can_drop() || rule.writes_labels,
         }
     }
@@ -108,7 +119,7 @@ impl<'a> FileStage<'a> {
 #[derive(Clone, Debug)]
 pub struct Draft<'a> {
     pub record: Record<'a>,
-    /// The file offset of the record.
+    /// The file offset of the record, or its time if it has no file. Sampling tells equal lines apart by it.
     pub offset: u64,
     /// The time that the record had before it was parsed.
     pub reference: Reference,
@@ -307,6 +318,7 @@ impl<'a> FileRules<'a> {
         true
     }
 
+    /// Applies one stage to a record if it selects it, and counts the effect.
     #[inline]
     fn apply_stage(
         &self,
@@ -315,15 +327,10 @@ impl<'a> FileRules<'a> {
         draft: &mut Draft<'_>,
         tally: &mut Tally,
     ) -> Effect {
-        let FileStage { rule, labels, selected, is_stream_kept, .. } = stage;
+        let FileStage { rule, labels, selected, changes_file, is_stream_kept } = stage;
         let frame = FrameFields { received_at: draft.reference.received_at, ..self.source.frame };
         let mut tally = tally.of_rule(rule);
-        let is_file_selected = *selected == Selected::All;
-        // The decision for the file holds unless the record has labels of its own.
-        let file_decides = *selected != Selected::DependsOnRecord && draft.record.labels.is_empty();
-        let is_record_selected =
-            if file_decides { is_file_selected } else { tally.selects(&draft.as_record(frame, labels)) };
-        if !is_record_selected {
+        if !stage.selects(draft, frame, &mut tally) {
             tally.count(Effect::Unmatched, 1);
             return Effect::Unmatched;
         }
@@ -336,7 +343,7 @@ impl<'a> FileRules<'a> {
             frame,
             parser: self.source.parser,
             arena: &mut self.arena.borrow_mut(),
-            is_file_selected,
+            is_file_selected: *selected == Selected::All,
             tally,
         };
         let mut effect = rule.kind.line(&mut line);
@@ -345,13 +352,11 @@ impl<'a> FileRules<'a> {
             effect = line.drop_matching_lines();
         }
 
-        if rule.writes_labels && effect != Effect::Dropped && line.needs_own_labels() {
-            let changes = rule.kind.labels(&line.all_labels(), frame);
-            effect = effect.max(if changes.is_empty() { Effect::Unmatched } else { Effect::Changed });
-            line.set_labels(changes);
-        }
-        if stage.changes_file {
-            effect = effect.max(Effect::Changed);
+        if effect != Effect::Dropped {
+            let changes_record = line.update_own_labels();
+            if changes_record || *changes_file {
+                effect = Effect::Changed;
+            }
         }
         line.tally.count(effect, 1);
         effect
@@ -392,27 +397,29 @@ fn owned<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Pairs {
 }
 
 /// Applies a stage's changes to one record. An empty value removes a label.
-/// `shared` holds the file's labels after the stage.
-fn write_labels(record: &mut Record<'_>, changes: Pairs, shared: &[(String, String)]) {
-    // Metadata stays metadata when it is renamed.
+/// `file_labels` are the file's labels after the stage.
+fn write_labels(record: &mut Record<'_>, changes: Pairs, file_labels: &[(String, String)]) {
+    // Metadata stays metadata when it is renamed. Renaming `a=1` to `b` arrives as the changes `a=` and `b=1`,
+    // so only the value connects the two names.
     let removed = changes.iter().filter(|(_, value)| value.is_empty());
-    let renamed: Vec<Vec<u8>> =
+    let removed_metadata_values: Vec<Vec<u8>> =
         removed.filter_map(|(name, _)| Some(record.metadata.get(name.as_bytes())?.into())).collect();
     for (name, value) in &changes {
-        let shared = shared.iter().find(|(found, _)| found == name).map_or("", |(_, value)| value);
-        let is_shared = shared == value;
+        let file_value = file_labels.iter().find(|(found, _)| found == name).map_or("", |(_, value)| value);
+        let is_inherited = file_value == value;
         let name = name.as_bytes();
         let value = value.as_bytes();
-        let is_metadata = record.metadata.get(name).is_some() || renamed.iter().any(|old| old == value);
+        let is_metadata = record.metadata.get(name).is_some() || removed_metadata_values.iter().any(|old| old == value);
         record.labels.remove(name);
         record.metadata.remove(name);
         // The record inherits this value from its file, and needs no copy.
-        if is_shared {
+        if is_inherited {
             continue;
         }
         if is_metadata && !value.is_empty() {
             record.metadata.set(name, value);
         } else {
+            // An empty value gets here only if the file still has the label. It is stored to hide that one.
             record.labels.set(name, value);
         }
     }
@@ -471,6 +478,19 @@ impl<'a> LineView<'_, 'a> {
         if !changes.is_empty() {
             write_labels(&mut self.draft.record, changes, self.labels_after);
         }
+    }
+
+    /// Writes the labels that the stage's result for the file does not cover. Returns whether there are any.
+    #[inline]
+    fn update_own_labels(&mut self) -> bool {
+        let rule = self.tally.rule;
+        if !rule.writes_labels || !self.needs_own_labels() {
+            return false;
+        }
+        let changes = rule.kind.labels(&self.all_labels(), self.frame);
+        let has_changes = !changes.is_empty();
+        self.set_labels(changes);
+        has_changes
     }
 
     /// Whether the stage must compute labels for this record, because its result for the file does not cover it.

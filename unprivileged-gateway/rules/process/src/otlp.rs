@@ -25,6 +25,7 @@ use model::proto::otlp::{
 use model::wire::{Fields, Value, put_bytes};
 use std::borrow::Cow;
 use std::collections::HashMap;
+use std::ops::Range;
 
 #[derive(Debug, Default, PartialEq)]
 pub struct ProcessedRequest {
@@ -51,6 +52,34 @@ impl<'a> ResourceGroup<'a> {
     }
 }
 
+/// A request whose resources are replaced from first to last. Nothing is copied before the first replacement.
+struct RequestEditor<'a> {
+    original: &'a [u8],
+    /// The new form of `original[..edited_up_to]`.
+    edited: Option<Vec<u8>>,
+    edited_up_to: usize,
+}
+
+impl RequestEditor<'_> {
+    /// Puts `groups` in place of a range of the original. Fails if the edited part then exceeds `max` bytes.
+    fn replace(&mut self, range: Range<usize>, groups: &[ResourceGroup<'_>], max: usize) -> Result<(), EditError> {
+        let edited = self.edited.get_or_insert_with(|| Vec::with_capacity(self.original.len()));
+        edited.extend_from_slice(self.original.get(self.edited_up_to..range.start).unwrap_or_default());
+        self.edited_up_to = range.end;
+        for group in groups {
+            put_bytes(edited, request::RESOURCE_GROUPS, &group.content);
+        }
+        if edited.len() > max { Err(EditError::TooLarge(max)) } else { Ok(()) }
+    }
+
+    /// Returns the new request, or `None` if nothing was replaced.
+    fn finish(self) -> Option<Vec<u8>> {
+        let mut edited = self.edited?;
+        edited.extend_from_slice(self.original.get(self.edited_up_to..).unwrap_or_default());
+        Some(edited)
+    }
+}
+
 impl StagePipeline {
     /// Applies the stages of a signal to an `Export{Logs,Trace,Metrics}ServiceRequest` that [`model::otlp::check`]
     /// accepted. Fails if the request would grow beyond `max` bytes.
@@ -71,37 +100,28 @@ impl StagePipeline {
         let source = intake_meta.source_name(FrameKind::OtlpLogs);
         let frame = FrameFields::of(&source, intake_meta);
 
-        // `out` is created at the first resource that changes. It then has the request up to the offset `copied`.
+        let mut editor = RequestEditor { original: request, edited: None, edited_up_to: 0 };
         let mut fields = Fields(request);
-        let mut copied = 0;
         let mut resource = 0;
-        let mut out: Option<Vec<u8>> = None;
         // This collects the enrichment of each remaining resource.
         let mut enrichments: Vec<Cow<'_, [u8]>> = Vec::new();
         loop {
-            let from = request.len() - fields.0.len();
+            let field_start = request.len() - fields.0.len();
             let Some(field) = fields.next() else { break };
+            let field_end = request.len() - fields.0.len();
             let (request::RESOURCE_GROUPS, Value::Bytes(content)) = field? else { continue };
             let group = ResourceGroup { content: content.into(), enrichment: enrichment.of(resource).into() };
             resource += 1;
-            let Some(groups) = self.apply_to_resource(signal, frame, &group, &mut result, max)? else {
-                enrichments.push(group.enrichment);
-                continue;
-            };
-            let out = out.get_or_insert_with(|| Vec::with_capacity(request.len()));
-            out.extend_from_slice(request.get(copied..from).unwrap_or_default());
-            copied = request.len() - fields.0.len();
-            for group in groups {
-                put_bytes(out, request::RESOURCE_GROUPS, &group.content);
-                enrichments.push(group.enrichment);
-            }
-            if out.len() > max {
-                return Err(EditError::TooLarge(max));
+            match self.apply_to_resource(signal, frame, &group, &mut result, max)? {
+                None => enrichments.push(group.enrichment),
+                Some(groups) => {
+                    editor.replace(field_start..field_end, &groups, max)?;
+                    enrichments.extend(groups.into_iter().map(|group| group.enrichment));
+                }
             }
         }
 
-        if let Some(mut out) = out {
-            out.extend_from_slice(request.get(copied..).unwrap_or_default());
+        if let Some(out) = editor.finish() {
             // A request without a resource is empty.
             result.body = Some(if enrichments.is_empty() { Vec::new() } else { out });
             if !enrichment.is_empty() {
@@ -291,13 +311,13 @@ impl<'p, 'a> GroupPass<'p, 'a> {
     /// Edits or drops each selected record.
     pub(crate) fn records(mut self, edit: RecordEditor<'_>) -> Result<bool, EditError> {
         let effect_if_kept = self.rule.kind.effect_without_change();
-        Ok(
-            match self.edit_records(self.shared(), &mut |record, tally| tally.selects(record), effect_if_kept, edit)? {
-                EditResult::Same => self.finish(None, None),
-                EditResult::New(content) => self.finish(Some(content), None),
-                EditResult::Removed => true,
-            },
-        )
+        let edited =
+            self.edit_records(self.shared(), &mut |record, tally| tally.selects(record), effect_if_kept, edit)?;
+        Ok(match edited {
+            EditResult::Same => self.finish(None, None),
+            EditResult::New(content) => self.finish(Some(content), None),
+            EditResult::Removed => true,
+        })
     }
 
     /// Visits each selected record as the rule's later `redact` stages will leave it, and changes none.

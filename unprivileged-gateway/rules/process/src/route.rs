@@ -336,14 +336,22 @@ impl Route {
         labels: &[(String, String)],
         record: &logs::record::Record<'_>,
     ) -> Option<Target> {
+        if frame.sent_as.is_none() && !self.reads_own_part(record) {
+            return None;
+        }
+        Some(self.target(frame, &LineRecord::of(frame, labels, record)))
+    }
+
+    /// Whether the route may read something that a record has and its file has not.
+    #[inline]
+    fn reads_own_part(&self, record: &logs::record::Record<'_>) -> bool {
         let reads = &self.reads;
-        // The target can differ only if the route may read something that the record has and its file has not.
-        let may_differ = reads.has_content()
-            || frame.sent_as.is_some()
-            || record.stream.is_some() && reads.has_key(STREAM)
-            || !record.labels.is_empty() && (reads.level >= Level::Resource || !reads.names.is_empty())
-            || !reads.names.is_empty() && record.metadata.pairs().any(|(key, _)| reads.has_key(key));
-        may_differ.then(|| self.target(frame, &LineRecord::of(frame, labels, record)))
+        let reads_names = !reads.names.is_empty();
+        let reads_labels = reads_names || reads.level >= Level::Resource;
+        reads.has_content()
+            || (record.stream.is_some() && reads.has_key(STREAM))
+            || (reads_labels && !record.labels.is_empty())
+            || (reads_names && record.metadata.pairs().any(|(key, _)| reads.has_key(key)))
     }
 
     /// Routes a request that [`model::otlp::check`] has accepted. Each part keeps the order of its records.
@@ -371,19 +379,21 @@ impl Route {
     /// Returns the targets of the records of one resource.
     fn runs(&self, shared: GroupContext<'_>, recipients: &mut dyn Recipients) -> Result<Vec<Run>, EditError> {
         let mut runs: Vec<Run> = Vec::new();
-        // The scope whose attributes alone have decided about the previous record.
-        let mut decided_by = None;
+        // The records of a scope share a target, except for those that have something of their own which the route
+        // reads. This is the address of the previous record's scope, unless that record was such an exception.
+        let mut previous_scope = None;
         walk(shared, &mut |record| {
             let depends_on_record =
                 attributes::has_any(record.content, record.attributes(), &self.reads)? || self.reads.has_content();
             let scope = Some(record.shared.scope_group.as_ptr_range());
-            if depends_on_record || scope != decided_by {
+            let has_previous_target = !depends_on_record && scope == previous_scope;
+            if !has_previous_target {
                 let target = recipients.redirect(self.target(shared.frame, record));
                 if runs.last().is_none_or(|run| run.target != target) {
                     runs.push(Run { target, len: 0, items: 0 });
                 }
             }
-            decided_by = if depends_on_record { None } else { scope };
+            previous_scope = if depends_on_record { None } else { scope };
 
             if let Some(run) = runs.last_mut() {
                 run.len += 1;
@@ -398,7 +408,6 @@ impl Route {
 
     /// Routes a `prometheus.WriteRequest`. Each part gets the metadata of its own metrics.
     pub fn series<'a>(&self, frame: FrameFields<'a>, request: &'a [u8], recipients: &mut dyn Recipients) -> Routed {
-        let mut parts: BTreeMap<Target, (Part, BTreeSet<&[u8]>)> = BTreeMap::new();
         let record = |encoded| SeriesRecord { frame, encoded, labels: SeriesLabels::AsReceived };
         let target_of = |series| self.target(frame, &record(series));
         let mut targets = all(request, write_request::TIMESERIES).map(target_of);
@@ -408,10 +417,11 @@ impl Route {
         }
 
         // Series share no labels, so their parts are no larger than the request.
+        let mut parts: BTreeMap<Target, SeriesPart<'_>> = BTreeMap::new();
         for series in all(request, write_request::TIMESERIES) {
             let target = recipients.redirect(target_of(series));
             let is_wanted = recipients.wants(&target);
-            let (part, names) = parts.entry(target).or_default();
+            let SeriesPart { part, names } = parts.entry(target).or_default();
             part.items += series::samples(series);
             if is_wanted {
                 put_bytes(&mut part.body, write_request::TIMESERIES, series);
@@ -422,14 +432,21 @@ impl Route {
         for family in all(request, write_request::METADATA) {
             // The series of a family have its name, or its name and a suffix.
             let name = last(family, metric_metadata::METRIC_FAMILY_NAME);
-            for (part, names) in parts.values_mut() {
+            for SeriesPart { part, names } in parts.values_mut() {
                 if names.range(name..).next().is_some_and(|own| own.starts_with(name)) {
                     put_bytes(&mut part.body, write_request::METADATA, family);
                 }
             }
         }
-        Routed::Parts(parts.into_iter().map(|(target, (part, _))| (target, part)).collect())
+        Routed::Parts(parts.into_iter().map(|(target, SeriesPart { part, .. })| (target, part)).collect())
     }
+}
+
+/// A part of a `WriteRequest`, with the names of its metrics.
+#[derive(Default)]
+struct SeriesPart<'a> {
+    part: Part,
+    names: BTreeSet<&'a [u8]>,
 }
 
 /// Returns the target for the value of a field that names the tenant.

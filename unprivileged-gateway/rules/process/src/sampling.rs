@@ -294,9 +294,6 @@ fn otel_value(state: &str, name: &str) -> Option<u64> {
 }
 
 /// Returns a span whose trace state has the threshold, or `None` if it has one that is at least as high.
-///
-/// Later stages expect the randomness of a trace to be at least its threshold. If a hash or a rate has chosen a trace
-/// whose ID says otherwise, it gets an explicit randomness that is evenly distributed above the threshold.
 fn with_threshold(span: &[u8], threshold: Threshold) -> Option<Vec<u8>> {
     let state = String::from_utf8_lossy(Head::read(span).trace_state);
     // A `Threshold` has only the upper bits of the 56 in a trace state.
@@ -306,15 +303,13 @@ fn with_threshold(span: &[u8], threshold: Threshold) -> Option<Vec<u8>> {
     }
 
     let mut new = format!("{OTEL_KEY}=th:{}", format!("{threshold:08x}").trim_end_matches('0'));
-    let id = trace_id(span);
-    let values = 1 << (4 * DIGITS);
-    let stated = otel_value(&state, "rv");
-    if stated.is_none() && id as u64 % values < lowest {
-        new += &format!(";rv:{:014x}", lowest + xxhash_rust::xxh3::xxh3_64(&id.to_be_bytes()) % (values - lowest));
+    let has_randomness = otel_value(&state, "rv").is_some();
+    if !has_randomness && let Some(randomness) = substitute_randomness(trace_id(span), lowest) {
+        new += &format!(";rv:{randomness:014x}");
     }
 
     // Keep the other values of `ot`, and the other members of the trace state.
-    let is_replaced = |pair: &str| pair.starts_with("th:") || stated.is_none() && pair.starts_with("rv:");
+    let is_replaced = |pair: &str| pair.starts_with("th:") || (!has_randomness && pair.starts_with("rv:"));
     for pair in member(&state, OTEL_KEY).iter().flat_map(|pairs| pairs.split(';')).filter(|it| !is_replaced(it)) {
         new.extend([";", pair]);
     }
@@ -325,6 +320,18 @@ fn with_threshold(span: &[u8], threshold: Threshold) -> Option<Vec<u8>> {
     copy_fields(&mut out, span, |number| number != span::TRACE_STATE);
     put_bytes(&mut out, span::TRACE_STATE, new.as_bytes());
     Some(out)
+}
+
+/// Returns a randomness of at least `lowest`, or `None` if the trace ID already has one.
+///
+/// Later stages expect the randomness of a trace to be at least its threshold. If a hash or a rate has chosen a trace
+/// whose ID says otherwise, it gets an explicit randomness that is evenly distributed above the threshold.
+fn substitute_randomness(id: TraceId, lowest: u64) -> Option<u64> {
+    const RANDOMNESS_END: u64 = 1 << (4 * DIGITS);
+    if id as u64 % RANDOMNESS_END >= lowest {
+        return None;
+    }
+    Some(lowest + xxh3_64(&id.to_be_bytes()) % (RANDOMNESS_END - lowest))
 }
 
 /// Returns the threshold of a record that is to be copied.

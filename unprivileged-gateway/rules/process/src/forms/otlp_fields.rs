@@ -191,6 +191,7 @@ impl Place {
     fn number_bits(self, value: Value<'_>) -> u64 {
         match value {
             Value::Bool(value) => u64::from(value),
+            // All fields with these two encodings have 32 bits in OTLP.
             Value::Int(value) if self.encoding == Encoding::Zigzag => zigzag((value as i32).into()),
             Value::Int(value) if self.encoding == Encoding::Varint => (value as i32) as u64,
             Value::Int(value) => value as u64,
@@ -203,6 +204,7 @@ impl Place {
         put_varint(out, u64::from(self.number << 3) | u64::from(wire_type));
     }
 
+    /// Appends the field. It omits an unset value and any list of messages, so changing such a list clears it.
     fn write<'a>(self, value: Value<'a>, arena: &'a Arena, out: &mut Vec<u8>) -> Result<(), Fault> {
         let Place { number, encoding, .. } = self;
         match (encoding, value) {
@@ -295,19 +297,66 @@ pub(crate) fn rewritten<'a>(
     changes: impl Iterator<Item = (Field, Value<'a>)> + Clone,
     arena: &'a Arena,
 ) -> Result<Vec<u8>, Fault> {
-    let new_type = changes
-        .clone()
-        .find_map(|change| if let (Field::MetricType, Value::Int(number)) = change { Some(number) } else { None });
-    let new_data = new_type.map_or(data, |number| METRIC_TYPES[number as usize]);
-    // The type changes only between gauge and sum. In both directions the changes concern fields that only a sum has,
-    // so they are looked up as those of a sum.
-    let lookup_type = if new_type.is_some() { metric::SUM } else { data };
-    let placed = changes.filter_map(|(field, value)| Some((field, place(field, lookup_type)?, value)));
-
-    let mut affected = Affected::default();
-    if new_type.is_some() {
-        affected.replaced.insert(data);
+    for change in changes.clone() {
+        if let (Field::MetricType, Value::Int(position)) = change {
+            let type_change = TypeChange { from: data, to: METRIC_TYPES[position as usize] };
+            return type_change.apply(message, changes, arena);
+        }
     }
+
+    let placed = with_places(changes, data);
+    let mut affected = Affected::default();
+    let mut out = rewrite_top_level(message, placed.clone(), &mut affected, arena)?;
+    while let Some(parent) = affected.parents.pop_lowest() {
+        let nested = rewrite_nested(merged(message, parent, arena)?, parent, placed.clone(), arena)?;
+        put_bytes(&mut out, parent, &nested);
+    }
+    Ok(out)
+}
+
+/// The conversion of a gauge to a sum or back, which moves the points between these two field numbers of the metric.
+struct TypeChange {
+    from: u32,
+    to: u32,
+}
+
+impl TypeChange {
+    /// Returns the converted metric. The points move with the changes to the message that holds them, so there must be
+    /// such a change. Both conversions make one, because they set or clear the temporality.
+    fn apply<'a>(
+        self,
+        message: &'a [u8],
+        changes: impl Iterator<Item = (Field, Value<'a>)> + Clone,
+        arena: &'a Arena,
+    ) -> Result<Vec<u8>, Fault> {
+        // In both directions, the changes concern fields that only a sum has.
+        let placed = with_places(changes, metric::SUM);
+        let mut affected = Affected::default();
+        affected.replaced.insert(self.from);
+        let mut out = rewrite_top_level(message, placed.clone(), &mut affected, arena)?;
+        if affected.parents.contains(metric::SUM) {
+            let nested = rewrite_nested(merged(message, self.from, arena)?, metric::SUM, placed, arena)?;
+            put_bytes(&mut out, self.to, &nested);
+        }
+        Ok(out)
+    }
+}
+
+/// Adds its place to each change, and skips the changes that have none.
+fn with_places<'a>(
+    changes: impl Iterator<Item = (Field, Value<'a>)> + Clone,
+    data: u32,
+) -> impl Iterator<Item = (Field, Place, Value<'a>)> + Clone {
+    changes.filter_map(move |(field, value)| Some((field, place(field, data)?, value)))
+}
+
+/// Adds the changes to `affected`, and returns the changed message without the affected nested messages.
+fn rewrite_top_level<'a>(
+    message: &[u8],
+    placed: impl Iterator<Item = (Field, Place, Value<'a>)> + Clone,
+    affected: &mut Affected,
+    arena: &'a Arena,
+) -> Result<Vec<u8>, Fault> {
     for (field, place, _) in placed.clone() {
         affected.add(field, place);
     }
@@ -315,23 +364,24 @@ pub(crate) fn rewritten<'a>(
     // Copy the unchanged fields, and append the changed ones.
     let mut out = Vec::with_capacity(message.len() + 64);
     copy_fields(&mut out, message, |number| !affected.replaced.contains(number));
-    for (_, place, value) in placed.clone().filter(|(_, place, _)| place.parent == NO_PARENT) {
+    for (_, place, value) in placed.filter(|(_, place, _)| place.parent == NO_PARENT) {
         place.write(value, arena, &mut out)?;
     }
+    Ok(out)
+}
 
-    // Do the same within each nested message.
-    while let Some(parent) = affected.parents.pop_lowest() {
-        let own = placed.clone().filter(|(_, place, _)| place.parent == parent);
-        // A new type moves the points to another field of the metric.
-        let (old_number, new_number) = if new_type.is_some() { (data, new_data) } else { (parent, parent) };
-        let mut nested = Vec::new();
-        copy_fields(&mut nested, merged(message, old_number, arena)?, |number| {
-            own.clone().all(|(_, place, _)| place.number != number)
-        });
-        for (_, place, value) in own {
-            place.write(value, arena, &mut nested)?;
-        }
-        put_bytes(&mut out, new_number, &nested);
+/// Returns a nested message with those changes whose place is within `parent`.
+fn rewrite_nested<'a>(
+    nested: &[u8],
+    parent: u32,
+    placed: impl Iterator<Item = (Field, Place, Value<'a>)> + Clone,
+    arena: &'a Arena,
+) -> Result<Vec<u8>, Fault> {
+    let own = placed.filter(|(_, place, _)| place.parent == parent);
+    let mut out = Vec::new();
+    copy_fields(&mut out, nested, |number| own.clone().all(|(_, place, _)| place.number != number));
+    for (_, place, value) in own {
+        place.write(value, arena, &mut out)?;
     }
     Ok(out)
 }

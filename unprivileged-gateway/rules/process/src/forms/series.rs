@@ -12,6 +12,7 @@ use model::labels::{LabelsBuilder, NAME};
 use model::metric_names;
 use model::proto::remote_write::{label, sample, time_series};
 use model::wire::{self, Fields};
+use std::borrow::Cow;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The labels of the resource, with their names as attributes.
@@ -82,16 +83,17 @@ impl<'r> SeriesRecord<'r> {
 
 impl Record for SeriesRecord<'_> {
     fn field<'a>(&'a self, field: Field, arena: &'a Arena) -> Result<Value<'a>, Fault> {
-        let map = |pairs: &mut dyn Iterator<Item = (&'a [u8], &'a [u8])>| {
-            Ok(Value::Map(Map::Pairs(arena.collect(pairs.map(|(key, value)| Ok((key, Value::Text(value)))))?)))
-        };
         Ok(match field {
             Field::Identity => Value::Int(xxh3_64(self.encoded) as i64),
             Field::Service => SERVICE_KEYS.iter().find_map(|key| self.label(key)).map_or(Value::Nil, Value::Text),
             Field::ResourceAttributes => {
-                return map(&mut RESOURCE.iter().filter_map(|(name, key)| Some((key.as_bytes(), self.label(name)?))));
+                let pairs = RESOURCE.iter().filter_map(|(name, key)| Some((key.as_bytes(), self.label(name)?)));
+                Value::Map(Map::Pairs(arena.collect(pairs.map(|(key, value)| Ok((key, Value::Text(value)))))?))
             }
-            Field::PointAttributes => return map(&mut self.pairs().filter(|(name, _)| is_of_point(name))),
+            Field::PointAttributes => {
+                let pairs = self.pairs().filter(|(name, _)| is_of_point(name));
+                Value::Map(Map::Pairs(arena.collect(pairs.map(|(key, value)| Ok((key, Value::Text(value)))))?))
+            }
             Field::MetricName => Value::Text(self.label(NAME).unwrap_or_default()),
             Field::MetricType => Value::Int(self.kind()),
             Field::Temporality if self.kind() != GAUGE => Value::Int(CUMULATIVE),
@@ -136,32 +138,51 @@ impl Record for SeriesRecord<'_> {
 /// Returns the labels with the changes of a draft. A further attribute of the resource becomes a label.
 pub(crate) fn changed_labels(before: &LabelsBuilder, draft: &Draft<'_>) -> Result<LabelsBuilder, Fault> {
     let mut labels = before.clone();
-    let changed = |field| draft.changes().iter().find(|(found, _)| *found == field).map(|(_, value)| *value);
-    for field in [Field::PointAttributes, Field::ResourceAttributes] {
-        let Some(Value::Map(map)) = changed(field) else { continue };
-        let is_point = field == Field::PointAttributes;
-        // The changed map replaces all labels of its level.
-        labels.retain(|name| {
-            if is_point { !is_of_point(name.as_bytes()) } else { RESOURCE.iter().all(|(own, _)| *own != name) }
-        });
-        for (key, value) in map.pairs(draft.arena)? {
-            let key = String::from_utf8_lossy(key);
-            let name = match RESOURCE.iter().find(|(_, attribute)| !is_point && *attribute == key) {
-                Some((name, _)) => (*name).to_owned(),
-                // A new key is converted to a valid label name, and an existing label keeps its name.
-                None if before.get(&key).is_empty() => metric_names::label(&key),
-                None => key.into_owned(),
-            };
-            labels.set(&name, &String::from_utf8_lossy(value.to_text(draft.arena)?));
-            if !metrics::series::fits_in_record(&labels) {
-                return Err(Fault::TooLarge);
-            }
-        }
+    // A changed map replaces all labels of its level.
+    if let Some(Value::Map(map)) = new_value(draft, Field::PointAttributes) {
+        labels.retain(|name| !is_of_point(name.as_bytes()));
+        add_attributes(&mut labels, map, draft.arena, |key| label_name(key, before))?;
     }
-    match changed(Field::MetricName) {
+    if let Some(Value::Map(map)) = new_value(draft, Field::ResourceAttributes) {
+        labels.retain(|name| RESOURCE.iter().all(|(own, _)| *own != name));
+        add_attributes(&mut labels, map, draft.arena, |key| resource_label_name(key, before))?;
+    }
+    match new_value(draft, Field::MetricName) {
         Some(Value::Text([])) => return Err(Fault::Invalid("a series needs a name")),
         Some(Value::Text(name)) => labels.set(NAME, &String::from_utf8_lossy(name)),
         _ => {}
     }
     Ok(labels)
+}
+
+fn new_value<'a>(draft: &Draft<'a>, field: Field) -> Option<Value<'a>> {
+    draft.changes().iter().find(|(found, _)| *found == field).map(|(_, value)| *value)
+}
+
+fn add_attributes<'a>(
+    labels: &mut LabelsBuilder,
+    attributes: Map<'a>,
+    arena: &'a Arena,
+    name_of: impl Fn(Cow<'_, str>) -> String,
+) -> Result<(), Fault> {
+    for (key, value) in attributes.pairs(arena)? {
+        let name = name_of(String::from_utf8_lossy(key));
+        labels.set(&name, &String::from_utf8_lossy(value.to_text(arena)?));
+        if !metrics::series::fits_in_record(labels) {
+            return Err(Fault::TooLarge);
+        }
+    }
+    Ok(())
+}
+
+/// Converts a new key to a valid label name. An existing label keeps its name.
+fn label_name(key: Cow<'_, str>, before: &LabelsBuilder) -> String {
+    if before.get(&key).is_empty() { metric_names::label(&key) } else { key.into_owned() }
+}
+
+fn resource_label_name(key: Cow<'_, str>, before: &LabelsBuilder) -> String {
+    match RESOURCE.iter().find(|(_, attribute)| *attribute == key) {
+        Some((name, _)) => (*name).to_owned(),
+        None => label_name(key, before),
+    }
 }

@@ -9,6 +9,9 @@
 //! A copy is a field that a parser has stored under another name: if the label `user` is read from the field `email`,
 //! deleting `email` also deletes `user`.
 //!
+//! A line takes two steps. `line` cuts the fields out of its texts and removes the copies. The pipeline then removes
+//! the labels and metadata that `labels` returns with an empty value.
+//!
 //! A [`Place`] is where a field is written within a text. Its member is the key together with the value.
 
 use super::{Effect, StageKind};
@@ -56,9 +59,38 @@ struct DeletedName {
 struct Removal<'r> {
     delete: &'r Delete,
     parsers: Parsers<'r>,
-    /// Whether a name is that of a label which says where the record comes from. Such a name stays within texts:
-    /// deleting a file's label `pod` leaves `pod=db-0` in its lines.
-    is_origin_label: &'r dyn Fn(&WrittenName) -> bool,
+    origin: Origin<'r>,
+}
+
+/// Holds the labels that say where a record comes from. Their names stay within texts: deleting a file's label `pod`
+/// leaves `pod=db-0` in its lines.
+#[derive(Clone, Copy)]
+enum Origin<'r> {
+    /// All labels of a file count.
+    File(&'r [(String, String)]),
+    /// Here and in OTLP the sender chooses the labels, so only well-known names count.
+    LokiPush(&'r [(String, String)]),
+    Otlp(&'r RecordView<'r>),
+    /// The attributes of a resource or a scope are edited without a record.
+    NoRecord,
+}
+
+impl Origin<'_> {
+    fn has_label(self, label: &WrittenName) -> bool {
+        match self {
+            Origin::File(labels) => file_label(labels, &label.name).is_some(),
+            Origin::LokiPush(labels) => is_well_known_origin(label) && file_label(labels, &label.name).is_some(),
+            Origin::Otlp(view) => {
+                is_well_known_origin(label)
+                    && matches!(view.attribute(&label.name, Layer::Source, &Arena::default()), Ok(Some(_)))
+            }
+            Origin::NoRecord => false,
+        }
+    }
+}
+
+fn is_well_known_origin(name: &WrittenName) -> bool {
+    name.name.is_origin() || service_labels("loki").contains(&name.attribute.as_str())
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -143,7 +175,8 @@ impl Removal<'_> {
         for parser in self.parsers.of_source.into_iter().chain(self.parsers.of_stages) {
             let settings = parser.settings();
             for (stored_as, read_from) in settings.labels.iter().chain(&settings.metadata) {
-                if stored_as.as_bytes() == key && self.deletes_path(read_from.as_bytes()) {
+                let path = read_from.as_bytes();
+                if stored_as.as_bytes() == key && (self.delete.deletes_key(path) || self.is_nested(path)) {
                     return true;
                 }
             }
@@ -154,10 +187,6 @@ impl Removal<'_> {
             }
         }
         false
-    }
-
-    fn deletes_path(&self, path: &[u8]) -> bool {
-        self.delete.deletes_key(path) || self.is_nested(path)
     }
 
     /// Applies [`Removal::change_for`] to each field, and returns whether any has changed.
@@ -178,18 +207,23 @@ impl Removal<'_> {
         !changes.is_empty()
     }
 
-    /// Decides about one label, pair of metadata or parsed field of a line. Returns `None` if it stays as it is.
+    /// Decides about one label, pair of metadata or parsed field of a line. Returns `None` to change nothing here.
     fn change_for(&mut self, key: &[u8], value: &[u8], field_use: FieldUse) -> Option<FieldChange> {
         if self.delete.deletes_key(key) {
-            // A stored field is removed afterwards by `StageKind::labels`, because the file may have that label too.
-            if field_use == FieldUse::ForStages {
-                return Some(FieldChange::Remove);
-            }
-        } else if self.is_copy(key) {
+            return match field_use {
+                FieldUse::ForStages => Some(FieldChange::Remove),
+                // The pipeline removes this field afterwards, together with the file's label of the same name.
+                FieldUse::Stored => self.change_within_value(key, value),
+            };
+        }
+        if self.is_copy(key) {
             return Some(FieldChange::Remove);
         }
+        self.change_within_value(key, value)
+    }
 
-        // The value may be JSON or the original line, and contain some of the deleted fields.
+    /// Cuts the deleted fields out of a value that is JSON or the original line.
+    fn change_within_value(&mut self, key: &[u8], value: &[u8]) -> Option<FieldChange> {
         let role = if key.starts_with(ORIGINAL_LINE.as_bytes()) { Role::Line } else { Role::Copy(key) };
         let remainder = self.text(role, value)?;
         Some(if remainder.is_empty() { FieldChange::Remove } else { FieldChange::Replace(remainder) })
@@ -220,7 +254,7 @@ impl Removal<'_> {
         for DeletedName { exact, loose } in &self.delete.names {
             let found = loose.places(text, parsers).into_iter().filter(|place| !is_in_message(place, is_json));
             let mut found = found.peekable();
-            if found.peek().is_some() && !(self.is_origin_label)(exact) {
+            if found.peek().is_some() && !self.origin.has_label(exact) {
                 places.extend(found);
             }
         }
@@ -249,10 +283,6 @@ fn is_in_message(place: &Place, is_json: bool) -> bool {
         Syntax::Printed | Syntax::Longest { .. } => true,
         Syntax::Json { .. } | Syntax::Bare => false,
     }
-}
-
-fn names_origin(name: &WrittenName) -> bool {
-    name.name.is_origin() || service_labels("loki").contains(&name.attribute.as_str())
 }
 
 /// Returns the place of a member with the separator after it, or else with the one before it.
@@ -320,15 +350,10 @@ impl StageKind for Delete {
     }
 
     fn line(&self, line: &mut LineView<'_, '_>) -> Effect {
-        // All labels of a file say where it comes from. In a Loki push the sender chooses them, so only known ones do.
-        let is_pushed = line.frame.source == "loki";
-        let is_origin_label =
-            &|name: &WrittenName| (!is_pushed || names_origin(name)) && file_label(line.labels, &name.name).is_some();
-        let mut removal = Removal {
-            delete: self,
-            parsers: Parsers { of_source: line.parser, of_stages: &self.parsers },
-            is_origin_label,
-        };
+        let origin =
+            if line.frame.source == "loki" { Origin::LokiPush(line.labels) } else { Origin::File(line.labels) };
+        let mut removal =
+            Removal { delete: self, parsers: Parsers { of_source: line.parser, of_stages: &self.parsers }, origin };
 
         let draft = &mut *line.draft;
         let mut has_changed = false;
@@ -358,19 +383,14 @@ impl StageKind for Delete {
 
 impl AttributeRewrite for Delete {
     fn list(&self, list: List, message: &[u8]) -> Edited {
-        let removal = &mut Removal { delete: self, parsers: Parsers::default(), is_origin_label: &|_| false };
+        let removal = &mut Removal { delete: self, parsers: Parsers::default(), origin: Origin::NoRecord };
         edit_pairs(message, list.number, Some(Role::Other), removal)
     }
 
     fn record(&self, view: &RecordView<'_>, _: &mut RuleTally<'_>) -> Edited {
-        let is_origin_label = &|name: &WrittenName| {
-            names_origin(name) && matches!(view.attribute(&name.name, Layer::Source, &Arena::default()), Ok(Some(_)))
-        };
-        let removal = &mut Removal {
-            delete: self,
-            parsers: Parsers { of_source: None, of_stages: &self.parsers },
-            is_origin_label,
-        };
+        let origin = Origin::Otlp(view);
+        let removal =
+            &mut Removal { delete: self, parsers: Parsers { of_source: None, of_stages: &self.parsers }, origin };
         let has_copies = !self.parsers.is_empty();
         edit_record(view, view.content, has_copies, removal)
     }

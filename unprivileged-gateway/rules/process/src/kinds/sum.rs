@@ -313,7 +313,7 @@ impl Sum {
     }
 
     /// Returns whether the point was taken, or `None` if it cannot be read. `metric` is the shape of its metric.
-    fn point(&self, point: &RecordView<'_>, metric: &Shape, tally: &mut RuleTally<'_>) -> Option<bool> {
+    fn take_point(&self, point: &RecordView<'_>, metric: &Shape, tally: &mut RuleTally<'_>) -> Option<bool> {
         let arena = Arena::default();
         let own = texts(point, Field::PointAttributes, &arena)?;
         let resource = texts(point, Field::ResourceAttributes, &arena)?;
@@ -378,14 +378,21 @@ impl StageKind for Sum {
     }
 
     fn otlp(&self, pass: GroupPass<'_, '_>) -> Result<bool, EditError> {
-        // The shape of the previous point's metric is reused, for as long as the address of the metric is the same.
-        let mut last = None;
+        // The points of a metric share its shape, which is read again only if the metric's address or type changes.
+        let mut current_metric = None;
+        let mut current_shape: Option<Shape> = None;
         pass.records(&mut |point, tally| {
-            let place = (point.metric.as_ptr(), point.data);
-            last.take_if(|(known, _)| *known != place);
-            let (_, metric) = last.get_or_insert_with(|| (place, sum::shape_of_metric(point.metric, point.data)));
-            let Some(metric) = metric else { return Ok(FieldEdit::Keep) };
-            let is_taken = point.is_effective && self.point(point, metric, tally) == Some(true);
+            let metric = Some((point.metric.as_ptr(), point.data));
+            if metric != current_metric {
+                current_metric = metric;
+                current_shape = sum::shape_of_metric(point.metric, point.data);
+            }
+            let Some(shape) = &current_shape else { return Ok(FieldEdit::Keep) };
+            // No receiver will see a point that a later field of its metric replaces.
+            if !point.is_effective {
+                return Ok(FieldEdit::Keep);
+            }
+            let is_taken = self.take_point(point, shape, tally) == Some(true);
             Ok(if is_taken { FieldEdit::Drop } else { FieldEdit::Keep })
         })
     }

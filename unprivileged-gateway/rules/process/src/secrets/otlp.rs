@@ -134,16 +134,7 @@ pub(crate) fn edit_record(
     let role = if has_copies { None } else { Some(Role::Other) };
     let record = Editing::new(content).then(|record| edit_pairs(record, view.attributes(), role, editor))?;
     let record = match (view.shared.signal, view.exemplars()) {
-        (StageSignal::Logs, _) => {
-            let mut record = record.then(|record| {
-                edit_each(record, log_record::BODY, |body| Ok(edit_any(body, b"", Role::Line, editor)?.into()))
-            })?;
-            if has_copies {
-                record = record.then(|record| edit_pairs(record, log_record::MATCHED_FIELD, None, editor))?;
-            }
-            record = record.then(|record| edit_text(record, log_record::SEVERITY_TEXT, Role::Other, editor))?;
-            record.then(|record| edit_text(record, log_record::EVENT_NAME, Role::Other, editor))?
-        }
+        (StageSignal::Logs, _) => edit_log_parts(record, has_copies, editor)?,
         (StageSignal::Traces, _) => {
             record.then(|span| edit(span, |number, part| Ok(edit_span_part(number, part, editor)?.into())))?
         }
@@ -155,26 +146,46 @@ pub(crate) fn edit_record(
     Ok(record.finish())
 }
 
+/// Edits the values of a log record other than its attributes.
+fn edit_log_parts<'m>(
+    record: Editing<'m>,
+    has_copies: bool,
+    editor: &mut dyn ValueEditor,
+) -> Result<Editing<'m>, EditError> {
+    let mut record = record.then(|record| {
+        edit_each(record, log_record::BODY, |body| Ok(edit_any(body, b"", Role::Line, editor)?.into()))
+    })?;
+    if has_copies {
+        record = record.then(|record| edit_pairs(record, log_record::MATCHED_FIELD, None, editor))?;
+    }
+    record = record.then(|record| edit_text(record, log_record::SEVERITY_TEXT, Role::Other, editor))?;
+    record.then(|record| edit_text(record, log_record::EVENT_NAME, Role::Other, editor))
+}
+
 fn edit_span_part(number: u32, part: &[u8], editor: &mut dyn ValueEditor) -> Edited {
-    let mut with_attributes = |attributes, text| {
-        let part = Editing::new(part).then(|part| edit_pairs(part, attributes, Some(Role::Other), editor))?;
-        Ok(part.then(|part| edit_text(part, text, Role::Other, editor))?.finish())
-    };
     match number {
-        span::EVENTS => with_attributes(span_event::ATTRIBUTES, span_event::NAME),
-        span::LINKS => with_attributes(span_link::ATTRIBUTES, span_link::TRACE_STATE),
+        span::EVENTS => edit_event_or_link(part, span_event::ATTRIBUTES, span_event::NAME, editor),
+        span::LINKS => edit_event_or_link(part, span_link::ATTRIBUTES, span_link::TRACE_STATE, editor),
         span::NAME => Ok(editor.text(Role::Name, part).map(valid)),
         span::TRACE_STATE => Ok(editor.text(Role::Other, part).map(valid)),
-        span::STATUS => edit_each(part, status::MESSAGE, |message| {
-            if editor.names(STATUS_MESSAGE, STATUS_MESSAGE) {
-                match editor.named(STATUS_MESSAGE, STATUS_MESSAGE, message) {
-                    AttributeEdit::Drop => return Ok(FieldEdit::Drop),
-                    AttributeEdit::Value(text) => return Ok(FieldEdit::Put(valid(text))),
-                    _ => {}
-                }
-            }
-            Ok(editor.text(Role::Other, message).map(valid).into())
-        }),
+        span::STATUS => edit_each(part, status::MESSAGE, |message| Ok(edit_status_message(message, editor))),
         _ => Ok(None),
     }
+}
+
+/// Edits the attributes and the one text of a message, which have these field numbers.
+fn edit_event_or_link(part: &[u8], attributes: u32, text: u32, editor: &mut dyn ValueEditor) -> Edited {
+    let part = Editing::new(part).then(|part| edit_pairs(part, attributes, Some(Role::Other), editor))?;
+    Ok(part.then(|part| edit_text(part, text, Role::Other, editor))?.finish())
+}
+
+fn edit_status_message(message: &[u8], editor: &mut dyn ValueEditor) -> FieldEdit {
+    if editor.names(STATUS_MESSAGE, STATUS_MESSAGE) {
+        match editor.named(STATUS_MESSAGE, STATUS_MESSAGE, message) {
+            AttributeEdit::Drop => return FieldEdit::Drop,
+            AttributeEdit::Value(text) => return FieldEdit::Put(valid(text)),
+            _ => {}
+        }
+    }
+    editor.text(Role::Other, message).map(valid).into()
 }
