@@ -89,7 +89,7 @@ impl Overtaking {
         let min_age = context.schedule.max_delay() + LATE_AFTER;
         context.log.waiting(&source.id).bytes >= BACKLOG_BYTES_MIN
             && !self.store.is_filling(source.signal)
-            && (min_age..=window).contains(&backlog_age(source, context))
+            && (min_age..=window).contains(&backlog_age(&self.store, source, context))
     }
 
     /// Saves the held ranges for `at_most`, in the format of a destination's progress file.
@@ -124,7 +124,8 @@ impl Overtaking {
                     let is_reached = cursor >= first || self.backlog_end.get() > stream.in_flight.next;
                     let batch = source.read(&mut reader)?;
                     stream.note_read(batch.frames.is_empty());
-                    let must_end = backlog_age(source, context) > window || self.store.is_filling(source.signal);
+                    let must_end =
+                        backlog_age(&self.store, source, context) > window || self.store.is_filling(source.signal);
                     if is_reached || must_end || has_damage_or_rejection(source, &batch) {
                         // This batch is left to the backlog's stream.
                         stream.in_flight.ends = true;
@@ -148,10 +149,10 @@ impl Overtaking {
     }
 }
 
-fn backlog_age(source: &FrameSource, context: &StreamContext) -> Duration {
+fn backlog_age(store: &Store, source: &FrameSource, context: &StreamContext) -> Duration {
     let cursor = context.log.cursor(&source.id).unwrap_or_default().seq;
     let oldest = context.log.reader(cursor).read(1).ok().and_then(|batch| Some(batch.frames.first()?.appended_at));
-    oldest.map_or(Duration::ZERO, |at| Duration::from_nanos(telemetry::now_ns().saturating_sub(at)))
+    oldest.map_or(Duration::ZERO, |at| store.telemetry().clock().age_of(at))
 }
 
 /// Whether a frame is damaged or must be quarantined, which only the backlog's stream handles.

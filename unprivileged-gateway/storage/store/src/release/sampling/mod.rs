@@ -108,15 +108,21 @@ fn copy_undecided(copier: &Copier, cursor: &DestinationId) -> Result<(), Box<dyn
         let is_last = reader.position() >= shard.log.stats().synced_seq;
 
         let mut had_undecided = false;
+        let mut copy_seqs = Vec::new();
         for frame in &mut frames {
             if is_needed && copier.role(frame).is_undecided() {
                 had_undecided = true;
                 // The closure chooses every span.
-                copier.copy(frame, &mut |_, _| Some(0)).map_err(|refusal| refusal.message)?;
+                let copied = copier.copy(frame, &mut |_, _| Some(0)).map_err(|refusal| refusal.message)?;
+                copy_seqs.extend(copied.unwrap_or_default().seqs);
             }
         }
 
         let _synced = shard.log.commit(now_ns())?;
+        // A commit of another thread may have failed in the meantime.
+        if copy_seqs.iter().any(|seq| shard.log.outcome(*seq) != wal::Outcome::Synced) {
+            return Err("the WAL has failed to store some copies".into());
+        }
         shard.log.advance(cursor, reader.position(), items, 0);
         // Copies extend the WAL, so after making any, another round must pass them.
         if is_last && !had_undecided {
