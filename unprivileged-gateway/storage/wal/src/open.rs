@@ -26,6 +26,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::*;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
+/// How often a recovery is repeated if a record of its tail can no longer be read for the copy.
+const RECOVERY_RETRIES: u32 = 2;
 const NO_RESERVE: &str = "the disk is full, so the reserve cannot be allocated";
 
 /// The reason why a WAL cannot be opened. A WAL on a failing disk does open, with its intake closed.
@@ -40,13 +42,15 @@ pub enum OpenError {
 struct Unwritable {
     why: String,
     is_disk_full: bool,
+    is_tail_unreadable: bool,
 }
 
 impl From<io::Error> for Unwritable {
     fn from(error: io::Error) -> Unwritable {
         let is_disk_full = is_full(&error);
         let problem = if is_disk_full { "the disk is full" } else { "failed to create a segment" };
-        Unwritable { why: format!("{problem} ({error})"), is_disk_full }
+        let is_tail_unreadable = error.kind() == io::ErrorKind::InvalidData;
+        Unwritable { why: format!("{problem} ({error})"), is_disk_full, is_tail_unreadable }
     }
 }
 
@@ -148,6 +152,16 @@ impl Inner {
     pub(crate) fn restart(&self, committer: &mut Committer, now: u64) -> io::Result<Recovery> {
         // Segments are numbered from 1, so this means that the process has not yet found or created any.
         let is_first_open = committer.newest == 0;
+        self.recover_and_begin(committer, is_first_open, RECOVERY_RETRIES, now)
+    }
+
+    fn recover_and_begin(
+        &self,
+        committer: &mut Committer,
+        is_first_open: bool,
+        retries: u32,
+        now: u64,
+    ) -> io::Result<Recovery> {
         let mut recovered = recover::run(&*self.disk)?;
         let mut report = recovered.report.clone();
         committer.note_recovered(&recovered);
@@ -164,6 +178,10 @@ impl Inner {
                 self.install_recovered(committer, recovered, Some(segment));
                 let has_reserve = self.allocate_reserve(committer);
                 report.closed = if has_reserve { None } else { Some(NO_RESERVE.to_string()) };
+            }
+            Err(unwritable) if unwritable.is_tail_unreadable && retries > 0 => {
+                // The next recovery either reads that record after all, or reports it as missing.
+                return self.recover_and_begin(committer, is_first_open, retries - 1, now);
             }
             Err(unwritable) => {
                 committer.write_error = Some(unwritable.why.clone());
@@ -234,7 +252,7 @@ impl Inner {
         now: u64,
     ) -> Result<Segment, Unwritable> {
         if let Some(why) = &recovered.frozen {
-            return Err(Unwritable { why: why.clone(), is_disk_full: false });
+            return Err(Unwritable { why: why.clone(), is_disk_full: false, is_tail_unreadable: false });
         }
 
         // The tail's frames may count as received only once they are durable. So the watermarks are raised in a copy of
@@ -378,8 +396,7 @@ fn write_with_tail(
 ) -> io::Result<()> {
     for record in tail {
         let header = &record.header;
-        // Recovery read this record intact. If it is unreadable now, it is skipped and readers report it as missing.
-        let Some(scan::ScannedRecord { ext, payload, .. }) = record.read() else { continue };
+        let scan::ScannedRecord { ext, payload, .. } = record.read()?;
 
         // The frames of a group have consecutive numbers, which those of a torn tail need not have.
         let follows_hole =

@@ -92,11 +92,15 @@ pub(crate) struct UnsyncedRecord {
 
 impl UnsyncedRecord {
     /// Reads the record again. Its checksums are verified, because a copy gets new ones, which would hide any damage.
-    pub(crate) fn read(&self) -> Option<scan::ScannedRecord> {
+    /// Fails with `InvalidData` if it is no longer intact.
+    pub(crate) fn read(&self) -> io::Result<scan::ScannedRecord> {
         let end = self.at + self.header.record_bytes() as u64;
         match Scanner::new(self.file.clone(), self.segment, self.nonce, self.at, end).next() {
-            ScanStep::Record(record) => Some(*record),
-            _ => None,
+            ScanStep::Record(record) => Ok(*record),
+            _ => {
+                let why = format!("a record of {} has become unreadable", segment::name(self.segment));
+                Err(io::Error::new(io::ErrorKind::InvalidData, why))
+            }
         }
     }
 }

@@ -280,7 +280,7 @@ impl Derived {
     /// Saves the state, or removes the file if there is none. It blocks.
     pub fn save(&self) {
         let mut saved = self.saved.lock();
-        let result = if self.is_empty() { self.remove_checkpoint() } else { self.write_checkpoint() };
+        let result = if self.is_empty() { self.remove_checkpoint(&saved) } else { self.write_checkpoint() };
 
         match result {
             Ok(new) => {
@@ -298,7 +298,11 @@ impl Derived {
         }
     }
 
-    fn remove_checkpoint(&self) -> io::Result<Saved> {
+    fn remove_checkpoint(&self, saved: &Saved) -> io::Result<Saved> {
+        // The last attempt may have failed between a removal and its sync.
+        if saved.failed_at.is_some() {
+            self.disk.sync_dir()?;
+        }
         // `FILE` goes first, because it is outdated if the other one exists.
         self.remove_if_present(FILE)?;
         self.remove_if_present(EARLIER_FILE)?;

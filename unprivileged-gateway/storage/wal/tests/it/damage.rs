@@ -276,9 +276,10 @@ fn a_block_that_fails_between_recovery_and_the_copy_of_the_tail_is_not_copied_as
     });
     let epoch = Epoch { counter: 2, random: 2 };
     let options = LogOptions::new("logs", NodeId([1; 16]), epoch, Space::new(1 << 30, &["logs"]), nonce);
-    drop(Log::open(Arc::new(disk.clone()), options, 3).unwrap());
+    let (log, recovery) = Log::open(Arc::new(disk), options, 3).unwrap();
 
-    let seen = read_back(&disk);
-    assert!(seen.items_skipped > 0 && seen.fids.contains(&20));
-    assert_eq!(seen.fids.len() as u64 + seen.items_skipped, 20);
+    assert!(recovery.closed.is_none() && !recovery.torn.is_empty());
+    let frames = log.reader(1).read(usize::MAX).unwrap().frames;
+    assert!(frames.len() >= 5);
+    assert!(frames.iter().all(|frame| frame.payload == payload(frame.seq, 1_000)));
 }
