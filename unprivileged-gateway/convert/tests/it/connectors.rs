@@ -111,6 +111,7 @@ fn a_processor_of_alloy_that_only_feeds_a_connector_is_converted_or_lost() {
     );
     check(&text, &["hidden"], &[]);
 
+    check(&text.replace("t.input]", "t.input, otelcol.connector.spanmetrics.s.input]"), &[], &["only some"]);
     let tempo = "otelcol.exporter.otlp \"e\" {\nclient { endpoint = \"t:4317\" }\n}\n";
     let bypassed = text.replace("t.input]", "t.input, otelcol.exporter.otlp.e.input]") + tempo;
     assert!(!check(&bypassed, &[], &["only some"]).contains("hidden"));

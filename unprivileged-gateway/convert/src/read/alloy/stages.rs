@@ -25,6 +25,10 @@ pub(super) fn scope(alloy: &AlloyConversion<'_>, step: usize, signal: Signal) ->
     if alloy.late.iter().any(|late| graph.reached(&[*late], Some(signal)).contains(&step)) {
         return Err("it must run after a component that was moved to the destination".to_owned());
     }
+    let only_feeds_connectors = alloy.is_used(step, signal) && alloy.ends(step, Some(signal)).is_empty();
+    if only_feeds_connectors && !precedes_all_connectors(alloy, step) {
+        return Err(APPLIES_TO_SUBSET.to_owned());
+    }
     let is_end = |part: &super::Component| super::destinations::is_destination(&part.kind);
     let carries = |at: &usize| alloy.done.contains(at) && !alloy.ends(*at, Some(signal)).is_empty();
     let sources: Vec<usize> = graph.sources().filter(carries).collect();
@@ -37,6 +41,13 @@ pub(super) fn scope(alloy: &AlloyConversion<'_>, step: usize, signal: Signal) ->
     let is_passed = graph.pass_all(step, signal, &mine, is_end);
     let tests = scope::select(&alloy.conversion, signal, &origins(&mine), &origins(&others));
     tests.filter(|_| is_passed).ok_or_else(|| APPLIES_TO_SUBSET.to_owned())
+}
+
+fn precedes_all_connectors(alloy: &AlloyConversion<'_>, step: usize) -> bool {
+    let graph = alloy.graph;
+    let is_connector = |part: &super::Component| super::graph::connector_section(&part.kind).is_some();
+    let receivers: Vec<usize> = graph.sources().filter(|at| !is_connector(&graph.components[*at])).collect();
+    graph.pass_all(step, Signal::Traces, &receivers, is_connector)
 }
 
 /// Returns the destinations after a step, if no record of the signal reaches them without it.
