@@ -166,9 +166,14 @@ impl IsolatedGroup {
         }
     }
 
+    /// Whether the destination itself has blamed the records of the last request, so that no proof is needed.
+    fn was_called_invalid(&self) -> bool {
+        self.last_failure.is_none()
+    }
+
     /// The number of single records that have failed in the same way as the last request.
-    pub(crate) fn failed_singles(&self) -> usize {
-        if self.last_failure.is_none() { self.invalid_singles } else { self.failed_singles }
+    pub(crate) fn similar_failures(&self) -> usize {
+        if self.was_called_invalid() { self.invalid_singles } else { self.failed_singles }
     }
 
     /// Whether any of its requests was accepted lately.
@@ -179,8 +184,8 @@ impl IsolatedGroup {
     /// Whether it is proven that all records of the group fail, so that its requests need not be split.
     pub(crate) fn fails_entirely(&self, noise: &Noise, now: Instant) -> bool {
         !self.was_accepted(now)
-            && self.failed_singles() >= SAMPLES
-            && (self.last_failure.is_none() || self.failures.confirmed >= noise.proof_without_precedent())
+            && self.similar_failures() >= SAMPLES
+            && (self.was_called_invalid() || self.failures.confirmed >= noise.proof_without_precedent())
     }
 
     pub(crate) fn has_failed_alone(&self, record: &Record) -> bool {

@@ -645,7 +645,7 @@ impl<R: Request> Engine<R> {
         }
         // A record of the source has failed alone, and may soon become the precedent that this request lacks.
         let awaits_precedent = !search.has_precedent
-            && group.failed_singles() > 0
+            && group.similar_failures() > 0
             && entry.failures.confirmed < self.health.noise.proof_without_precedent();
         if awaits_precedent && !response.blames_records() {
             return Step::Retry;

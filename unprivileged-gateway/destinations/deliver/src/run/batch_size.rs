@@ -18,7 +18,7 @@ const PUSHES_MAX: usize = 4;
 /// The share of a push that is planned. The rest absorbs errors of the estimate.
 const PLANNED_FILL: f64 = 0.96;
 /// The maximum stored size of a planned batch. That much must fit into the WAL's memory while the reader waits.
-const PLANNED_BYTES_MAX: usize = 3 << 20;
+const STORED_BYTES_MAX: usize = 3 << 20;
 /// A batch should have at least this many frames, so that the last one matters little.
 const FRAMES_MIN: usize = 8;
 
@@ -37,7 +37,7 @@ pub(super) struct BatchSize {
 impl BatchSize {
     /// Waiting for a batch must not fill a small WAL, so a batch is at most half of [`retry::Options::lead_bytes`].
     pub(super) fn new(lead_bytes: u64) -> BatchSize {
-        let planned_bytes_max = (lead_bytes / 2).clamp(1, PLANNED_BYTES_MAX as u64) as usize;
+        let planned_bytes_max = (lead_bytes / 2).clamp(1, STORED_BYTES_MAX as u64) as usize;
         BatchSize { planned_bytes_max, ..BatchSize::default() }
     }
 
@@ -64,7 +64,8 @@ impl BatchSize {
     /// Returns the unread size that ends the wait for more. `has_queue` means that the backend is the bottleneck.
     pub(super) fn enough(&self, has_queue: bool) -> usize {
         // Without a plan, this is less than a batch, so that no small second batch follows.
-        let Some(worth) = self.push_worth() else { return self.to_read(None) * 3 / 4 };
+        let Some(worth) = self.push_worth() else { return self.unplanned_bytes() * 3 / 4 };
+        // A batch should have `FRAMES_MIN` frames, and a push for each tenant.
         let wanted = (FRAMES_MIN * self.frame_bytes).div_ceil(worth).max(self.last_tenants);
         let pushes = if has_queue { self.pushes_max(worth) } else { wanted.clamp(1, self.pushes_max(worth)) };
         pushes * worth
@@ -73,7 +74,7 @@ impl BatchSize {
     /// Returns the size to read. `unread` is `None` for a reader that is far behind.
     pub(super) fn to_read(&self, unread: Option<u64>) -> usize {
         let Some(worth) = self.push_worth() else {
-            return if self.last_tenants > FEW_TENANTS { 4 * BATCH_BYTES } else { BATCH_BYTES };
+            return self.unplanned_bytes();
         };
         let unread = unread.map_or(usize::MAX, |bytes| bytes as usize);
         let enough = self.enough(false);
@@ -85,6 +86,10 @@ impl BatchSize {
         let pushes = (unread / worth).min(self.pushes_max(worth));
         // A read ends with the frame that exceeds its size, so it asks for one frame less.
         (pushes * worth).saturating_sub(self.frame_bytes).max(1)
+    }
+
+    fn unplanned_bytes(&self) -> usize {
+        if self.last_tenants > FEW_TENANTS { 4 * BATCH_BYTES } else { BATCH_BYTES }
     }
 
     fn pushes_max(&self, push_worth: usize) -> usize {

@@ -67,19 +67,34 @@ fn is_card_word(word: &[u8]) -> bool {
 
 /// Whether a number is the value of an ID, or a part of a longer name or number.
 fn is_identifier(before: &[u8], after: &[u8], is_grouped: bool) -> bool {
-    let is_joined = |sign: &u8, next: &u8| b"_-".contains(sign) && (next.is_ascii_alphanumeric() || *next == b'_');
-    let continues = matches!(before, [.., next, sign] if is_joined(sign, next))
-        || matches!(after, [sign, next, ..] if is_joined(sign, next) || *sign == b'.' && next.is_ascii_digit());
+    is_part_of_longer_name(before, after) || (!is_grouped && follows_key_of_id(before))
+}
 
-    // Keys such as `userID`, `userId` and `user_id` name an ID, but `PAID` and `paid` do not.
+/// Whether the text continues on either side of a number N, as in `order-N`, `N_old` or `N.5`.
+fn is_part_of_longer_name(before: &[u8], after: &[u8]) -> bool {
+    if matches!(before, [.., previous, b'_' | b'-'] if is_in_name(*previous)) {
+        return true;
+    }
+    match after {
+        [b'_' | b'-', next, ..] => is_in_name(*next),
+        [b'.', next, ..] => next.is_ascii_digit(),
+        _ => false,
+    }
+}
+
+fn is_in_name(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || byte == b'_'
+}
+
+/// Keys such as `userID`, `userId` and `user_id` name an ID, but `PAID` and `paid` do not.
+fn follows_key_of_id(before: &[u8]) -> bool {
     let signs = before.iter().rev().take(CONTEXT_BYTES).take_while(|byte| b" =:\"'\\".contains(byte)).count();
-    let is_key_of_id = match before[..before.len() - signs] {
+    match before[..before.len() - signs] {
         [.., other, b'I', b'D'] => !other.is_ascii_uppercase(),
         [.., b'I', b'd'] | [b'i', b'd'] | [b'I', b'D'] => true,
         [.., other, b'i', b'd'] => !other.is_ascii_alphabetic(),
         _ => false,
-    };
-    continues || is_key_of_id && !is_grouped
+    }
 }
 
 /// Returns the IBAN with which a match begins.
@@ -103,11 +118,17 @@ fn longest_valid(text: &[u8], found: Range<usize>, is_valid: impl Fn(&[u8], &[u8
         return None;
     }
 
-    let is_end =
-        |end: &usize| text[end - 1].is_ascii_alphanumeric() && !text.get(*end).is_some_and(u8::is_ascii_alphanumeric);
-    (found.start + 1..=found.end).rev().filter(is_end).map(|end| found.start..end).find(|candidate| {
-        let written = &text[candidate.clone()];
+    for end in (found.start + 1..=found.end).rev() {
+        let ends_group = text[end - 1].is_ascii_alphanumeric() && !text.get(end).is_some_and(u8::is_ascii_alphanumeric);
+        if !ends_group {
+            continue;
+        }
+
+        let written = &text[found.start..end];
         let characters: Vec<u8> = written.iter().copied().filter(u8::is_ascii_alphanumeric).collect();
-        characters.len() >= CHARACTERS_MIN && is_valid(written, &characters)
-    })
+        if characters.len() >= CHARACTERS_MIN && is_valid(written, &characters) {
+            return Some(found.start..end);
+        }
+    }
+    None
 }

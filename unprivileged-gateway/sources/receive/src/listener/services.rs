@@ -22,6 +22,15 @@ pub struct ListenerServices {
     pub shutdown: CancellationToken,
 }
 
+/// Waits for the shutdown or the replacement of a listener, and returns how long its connections may then take.
+async fn wait_for_stop(shutdown: &CancellationToken, replaced: &CancellationToken) -> std::time::Duration {
+    tokio::select! {
+        biased;
+        () = shutdown.cancelled() => DRAIN,
+        () = replaced.cancelled() => REPLACED_DRAIN,
+    }
+}
+
 impl ListenerServices {
     /// Serves `bound` until the gateway shuts down or `stop` is cancelled. `endpoint` describes each address for users.
     pub(crate) fn serve(
@@ -34,19 +43,13 @@ impl ListenerServices {
         let stop = stop.clone();
         let shutdown = self.shutdown.clone();
         let work = Box::pin(async move {
-            let grace = async {
-                tokio::select! {
-                    biased;
-                    () = shutdown.cancelled() => DRAIN,
-                    () = stop.cancelled() => REPLACED_DRAIN,
-                }
-            };
-            let (stopping, stopped) = tokio::sync::oneshot::channel();
-            let serving = bound.serve(Box::pin(async { stopped.await.unwrap_or(DRAIN) }));
+            // The listener gets the time for its open connections through this channel, and then finishes them.
+            let (drain_sender, drain_receiver) = tokio::sync::oneshot::channel();
+            let serving = bound.serve(Box::pin(async { drain_receiver.await.unwrap_or(DRAIN) }));
             tokio::pin!(serving);
             tokio::select! {
                 () = &mut serving => return,
-                grace = grace => drop(stopping.send(grace)),
+                drain_time = wait_for_stop(&shutdown, &stop) => drop(drain_sender.send(drain_time)),
             }
             serving.await;
             // The supervisor takes an earlier end for a failure.
