@@ -68,7 +68,7 @@ fn the_page_cache_is_used_only_for_a_lagging_destination_or_index() {
     // The first group may begin within a block.
     assert!(direct_writes(1 << 20, false) >= 9);
     assert!((3..=4).contains(&direct_writes(2_000, false)));
-    assert!(direct_writes(2_000, true) <= 1);
+    assert!(direct_writes(1 << 20, true) <= 1);
 }
 
 #[test]
