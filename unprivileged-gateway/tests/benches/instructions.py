@@ -5,7 +5,7 @@ Callgrind counts them, which needs no hardware counter and does not depend on th
 of the `ci` profile on x86-64. Another compiler version changes them by a few per cent. The count `installed` is that of
 a whole gateway with the package's settings, so it includes the local view and the index. It varies by about a tenth,
 because timers decide how much is synced and sent at a time. The counts `pods*` are those of a whole gateway with the
-requests and settings of these scenarios. Logs are sent without pauses, so their counts miss the cost of waking up.
+requests and settings of these scenarios, but at a much lower rate.
 
 Usage: instructions.py BIN_DIR [COUNT...]. The default is every count in RECORDED.
 """
@@ -28,7 +28,7 @@ from testkit.programs import Gateway, Sink
 
 # These are the instructions per record. The first two are those of functions in the example `transcode_bench`.
 RECORDED = {"validate": 2893, "transcode": 6708, "installed": 26000}
-RECORDED |= {"pods": 73000, "pods-small": 215000, "pods-json": 108000, "pods-spans": 92000}
+RECORDED |= {"pods": 97000, "pods-small": 222000, "pods-json": 101000, "pods-spans": 92000}
 ALLOWED = 1.2
 # Valgrind runs one thread at a time. By default, a thread that polls can keep the others from running.
 CALLGRIND = "valgrind", "-q", "--tool=callgrind", "--fair-sched=yes"
@@ -39,8 +39,9 @@ FEW_RECORDS, MANY_RECORDS = 2_000, 102_000
 # With small requests, each pod sends several, so that the cost of connecting is a small part.
 POD_RECORDS_MIN = 8_000
 WARM_UP_BATCH = 12
-# Under Callgrind, a burst of large requests overloads delivery, and the work for the refused ones would be counted too.
-SPAN_PODS, SPANS_PER_SECOND = 6, 200
+# Under Callgrind, a burst of requests overloads delivery, and the work for the refused ones would be counted too.
+POD_SENDING_SECONDS = 40
+SPAN_PODS = 6
 
 
 def total(profile: Path) -> int:
@@ -85,9 +86,10 @@ def count_gateway(bin_dir: Path, offered: int) -> tuple[int, int]:
 
 def count_pods(bin_dir: Path, load: Load) -> float:
     """Counting begins after a small request from each pod has filled the caches."""
-    pace = "--saturate"
     if load.signal == "traces":
-        load, pace = replace(load, pods=SPAN_PODS), f"--rate {SPANS_PER_SECOND}"
+        load = replace(load, pods=SPAN_PODS)
+    measured = max(POD_RECORDS_MIN, load.pods * load.batch)
+    pace = f"--rate {measured // POD_SENDING_SECONDS}"
 
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
@@ -114,7 +116,7 @@ def count_pods(bin_dir: Path, load: Load) -> float:
 
         earlier = send(replace(load, batch=WARM_UP_BATCH), WARM_UP_BATCH * load.pods, 0)
         output("vgdb", pipes, "instrumentation", "on")
-        records = send(load, max(POD_RECORDS_MIN, load.pods * load.batch), earlier)
+        records = send(load, measured, earlier)
         output("vgdb", pipes, "dump")
         expect_pods_found(gateway, earlier // WARM_UP_BATCH + records // load.batch)
         return total(directory / "profile.1") / records
