@@ -7,6 +7,9 @@
 //! *Credit* is a token bucket that paces failures: each failed request costs some, and time and accepted requests
 //! restore it. A *single* is a request with one record. A failure has a *known reason* if its verdict is
 //! [`crate::Verdict::Invalid`]; it is then passed as `None` instead of a [`Failure`].
+//!
+//! Any other failure needs *proof*: enough *confirmed* failures, which are those with an accepted request since the
+//! previous one. A source's *budget* limits the requests that the search for its failing records adds.
 
 use crate::evidence::{Failures, Noise};
 use crate::health::{FIRST_PAUSE, LEARNT_BYTES_MIN, backoff, requested_pause};
@@ -64,9 +67,9 @@ pub(crate) struct IsolatedGroup {
     /// The series of a [`GroupId::Streams`].
     pub(crate) streams: HashMap<u64, SeriesState>,
     pub(crate) failures: Failures,
-    /// The number of single records that failed with a known reason. Neither count is proof for the other.
+    /// How often a single has failed with a known reason.
     invalid_singles: usize,
-    /// The number of single records that failed without a known reason.
+    /// How often a single has failed without one. The two are counted apart, because neither is proof for the other.
     failed_singles: usize,
     /// The number of different records that have failed alone.
     pub(crate) failed_records: usize,
@@ -183,9 +186,11 @@ impl IsolatedGroup {
 
     /// Whether it is proven that all records of the group fail, so that its requests need not be split.
     pub(crate) fn fails_entirely(&self, noise: &Noise, now: Instant) -> bool {
-        !self.was_accepted(now)
-            && self.similar_failures() >= SAMPLES
-            && (self.was_called_invalid() || self.failures.confirmed >= noise.proof_without_precedent())
+        if self.was_accepted(now) || self.similar_failures() < SAMPLES {
+            return false;
+        }
+        // The full proof is needed, even if earlier records of the source were rejected for the same response.
+        self.was_called_invalid() || self.failures.confirmed >= noise.proof_without_precedent()
     }
 
     pub(crate) fn has_failed_alone(&self, record: &Record) -> bool {

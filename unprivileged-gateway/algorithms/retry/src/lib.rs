@@ -44,17 +44,22 @@
 //! # Where to start
 //!
 //! `status.rs` gives each status its meaning, which the table of known responses in `deliver` can change. `outcome.rs`
-//! decides what follows from it.
+//! decides what follows from it. If the records may be the cause, `decision.rs` chooses the next step towards those at
+//! fault, and `search.rs` takes it. `pause.rs` chooses how long a failed request waits.
 
 mod backlog;
 mod backoff;
 mod budget;
+mod decision;
 mod engine;
 mod entry;
 mod evidence;
 mod group;
 mod health;
 mod outcome;
+mod pause;
+mod response;
+mod search;
 mod sieve;
 mod sifting;
 mod split;
