@@ -68,6 +68,7 @@ pub struct ReplaySender {
     request_format: ItemFormat,
     router: Option<Router>,
     files: Arc<FileLabels>,
+    /// The lines of files that the last batch left unfinished. Each quarantined item gets an empty assembler instead.
     assembler: LineAssembler,
 }
 
@@ -94,19 +95,10 @@ impl ReplaySender {
         })
     }
 
-    /// Returns the frames of each tenant, without those that the destination does not want. A destination without a
-    /// route has one tenant with an empty name.
-    fn split(&mut self, frames: &[Frame]) -> Parts {
-        let Some(router) = &self.router else { return [(Target::Tenant(String::new()), frames.to_vec())].into() };
-        let mut split = router.split(frames, &mut self.assembler);
-        split.remove(&Target::Unwanted);
-        split
-    }
-
     /// Sends frames of the signal's WAL in order. Each request is retried for up to `timeout`.
     pub async fn batch(&mut self, frames: &[Frame], timeout: Duration) -> ReplayCounts {
         let mut counts = ReplayCounts::default();
-        for (target, frames) in self.split(frames) {
+        for (target, frames) in route_frames(self.router.as_ref(), frames, &mut self.assembler) {
             match tenant_of(target) {
                 Ok(tenant) if counts.closed.is_none() => self.send_frames(&tenant, &frames, timeout, &mut counts).await,
                 Ok(_) => {}
@@ -145,6 +137,7 @@ impl ReplaySender {
 
     /// Returns the tenant that was quarantined with an item. It is empty if the destination no longer chooses one.
     fn recorded_tenant<'a>(&self, header: &'a Header) -> &'a str {
+        // Only a destination that chooses tenants has a default one.
         let chooses_tenants = self.router.as_ref().is_some_and(|router| !router.default_tenant().is_empty());
         if chooses_tenants { &header.tenant } else { "" }
     }
@@ -171,65 +164,67 @@ impl ReplaySender {
 
     /// Returns the requests for a quarantined item, each with its tenant.
     fn requests_of(&mut self, header: &Header, bytes: &Bytes) -> Result<Vec<(String, Bytes)>, String> {
-        let mut format = ItemFormat::from_name(&header.format).ok_or_else(|| self.cannot_send(header))?;
-        let mut bytes = bytes.clone();
-        // `RemoteWrite` is `Series` compressed with Snappy, and only the plain form can be routed.
-        if format == ItemFormat::RemoteWrite {
-            bytes = snap::raw::Decoder::new().decompress_vec(&bytes).map_err(|e| e.to_string())?.into();
-            format = ItemFormat::Series;
+        match ItemFormat::from_name(&header.format) {
+            None => Err(self.cannot_send(header)),
+            Some(ItemFormat::Frame) => self.requests_of_frame(header, bytes),
+            Some(ItemFormat::RemoteWrite) => {
+                // `RemoteWrite` is `Series` compressed with Snappy, and only the plain form can be routed.
+                let series = snap::raw::Decoder::new().decompress_vec(bytes).map_err(|e| e.to_string())?;
+                self.requests_of_payload(header, ItemFormat::Series, &Bytes::from(series))
+            }
+            Some(format) => self.requests_of_payload(header, format, bytes),
         }
+    }
 
-        let routed = self.router.as_ref().and_then(|router| router.reroute(format, &bytes, &header.tenant));
+    /// Routes and encodes an item that is a whole frame of the WAL.
+    fn requests_of_frame(&mut self, header: &Header, bytes: &Bytes) -> Result<Vec<(String, Bytes)>, String> {
+        let frame = item_as_frame(header, ItemFormat::Frame, bytes).ok_or_else(|| self.cannot_send(header))?;
+        let parts = route_frames(self.router.as_ref(), &[frame], &mut self.assembler.new_empty());
+
+        let mut requests = Vec::new();
+        for (target, frames) in parts {
+            let tenant = tenant_of(target)?;
+            for request in self.encode(header, &frames)? {
+                requests.push((tenant.clone(), request));
+            }
+        }
+        Ok(requests)
+    }
+
+    /// Routes an item that is not a whole frame, and encodes it unless it has the format of the destination's requests.
+    fn requests_of_payload(
+        &mut self,
+        header: &Header,
+        format: ItemFormat,
+        bytes: &Bytes,
+    ) -> Result<Vec<(String, Bytes)>, String> {
+        let mut requests = Vec::new();
+        for (target, part) in self.route_payload(header, format, bytes) {
+            let tenant = tenant_of(target)?;
+            if format == self.request_format {
+                requests.push((tenant, self.encoder.restore_request(&part)?));
+            } else {
+                let frame = item_as_frame(header, format, &part).ok_or_else(|| self.cannot_send(header))?;
+                for request in self.encode(header, &[frame])? {
+                    requests.push((tenant.clone(), request));
+                }
+            }
+        }
+        Ok(requests)
+    }
+
+    /// Divides an item by target. Without a route, or if it cannot be divided, all of it goes to its recorded tenant.
+    fn route_payload(&self, header: &Header, format: ItemFormat, bytes: &Bytes) -> Vec<(Target, Bytes)> {
+        let routed = self.router.as_ref().and_then(|router| router.reroute(format, bytes, &header.tenant));
         let Some(mut parts) = routed else {
-            // There is no route, or the item cannot be split as a request, so all of it is one part.
-            let tenant = self.recorded_tenant(header).to_owned();
-            return self.requests_of_part(header, format, &bytes, tenant);
+            return vec![(Target::Tenant(self.recorded_tenant(header).to_owned()), bytes.clone())];
         };
 
         // An item that has only unwanted records keeps them, so that `tenant_of` reports why it is not sent.
         if parts.len() > 1 {
             parts.remove(&Target::Unwanted);
         }
-        let mut requests = Vec::new();
-        for (target, part) in parts {
-            let tenant = tenant_of(target)?;
-            requests.extend(self.requests_of_part(header, format, &part.into(), tenant)?);
-        }
-        Ok(requests)
-    }
-
-    /// Returns the requests for the part of an item that belongs to `tenant`.
-    ///
-    /// A part in the format of the destination's requests is only restored. Any other is encoded as a frame. If it was
-    /// quarantined as a whole frame, it has all that is needed to route it again, and `tenant` is ignored.
-    fn requests_of_part(
-        &mut self,
-        header: &Header,
-        format: ItemFormat,
-        bytes: &Bytes,
-        tenant: String,
-    ) -> Result<Vec<(String, Bytes)>, String> {
-        if format == self.request_format {
-            return Ok(vec![(tenant, self.encoder.restore_request(bytes)?)]);
-        }
-
-        let frames = vec![item_as_frame(header, format, bytes).ok_or_else(|| self.cannot_send(header))?];
-        // Items are independent, so an unfinished line of the previous one must not continue in this one.
-        self.assembler = self.assembler.new_empty();
-        let frames_by_tenant = match format {
-            ItemFormat::Frame => self.split(&frames),
-            _ => Parts::from([(Target::Tenant(tenant), frames)]),
-        };
-        self.encode_for_tenants(header, frames_by_tenant)
-    }
-
-    fn encode_for_tenants(&mut self, header: &Header, frames_by_tenant: Parts) -> Result<Vec<(String, Bytes)>, String> {
-        let mut requests = Vec::new();
-        for (target, frames) in frames_by_tenant {
-            let tenant = tenant_of(target)?;
-            requests.extend(self.encode(header, &frames)?.into_iter().map(|request| (tenant.clone(), request)));
-        }
-        Ok(requests)
+        parts.into_iter().map(|(target, part)| (target, Bytes::from(part))).collect()
     }
 
     fn cannot_send(&self, header: &Header) -> String {
@@ -252,6 +247,15 @@ impl ReplaySender {
         }
         Ok(requests)
     }
+}
+
+/// Returns the frames of each tenant, without those that the destination does not want. A destination without a route
+/// has one tenant with an empty name.
+fn route_frames(router: Option<&Router>, frames: &[Frame], assembler: &mut LineAssembler) -> Parts {
+    let Some(router) = router else { return [(Target::Tenant(String::new()), frames.to_vec())].into() };
+    let mut parts = router.split(frames, assembler);
+    parts.remove(&Target::Unwanted);
+    parts
 }
 
 fn tenant_of(target: Target) -> Result<String, String> {
@@ -277,18 +281,24 @@ async fn retry_for(
         let (response, _) = connection.send(request.clone().into(), tenant, Attempt { items: 0, retries }).await;
         retries += 1;
         let pause = backoff.jittered(fastrand::f64(), response.retry_after);
-        match response.meaning {
-            _ if response.is_plain_success() => return Outcome::Taken,
-            Meaning::Failed(failure) if is_retried(failure) && begun.elapsed() + pause <= timeout => {
-                // The backoff gives the backend time to recover, and the guard keeps it within the timeout.
-                tokio::time::sleep(pause).await;
-            }
-            Meaning::Failed(failure) if is_retried(failure) || failure.is_transient() => {
-                return Outcome::Closed(response.text);
-            }
-            // The records may be the cause, so the replay continues instead of blocking all later items.
-            _ => return Outcome::Refused(response.text),
+        if response.is_plain_success() {
+            return Outcome::Taken;
         }
+
+        // If the records may be the cause, they are refused, so that they do not block all later items.
+        let Meaning::Failed(failure) = response.meaning else { return Outcome::Refused(response.text) };
+        if !is_retried(failure) {
+            return if failure.is_transient() {
+                Outcome::Closed(response.text)
+            } else {
+                Outcome::Refused(response.text)
+            };
+        }
+        if begun.elapsed() + pause > timeout {
+            return Outcome::Closed(response.text);
+        }
+        // The backoff gives the backend time to recover.
+        tokio::time::sleep(pause).await;
     }
 }
 
