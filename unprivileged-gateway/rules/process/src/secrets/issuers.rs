@@ -5,6 +5,8 @@
 use expression::functions::has_luhn_digit;
 use std::ops::{Range, RangeInclusive};
 
+/// No card number or IBAN is shorter than this without its separators, so shorter candidates are never tested.
+const CHARACTERS_MIN: usize = 13;
 /// The distance at which a word says what a number is.
 const CONTEXT_BYTES: usize = 32;
 const CARD_WORDS: [&[u8]; 8] = [b"card", b"pan", b"cc", b"credit", b"visa", b"maestro", b"karte", b"carte"];
@@ -44,13 +46,25 @@ pub(super) fn card(text: &[u8], found: Range<usize>, is_named: bool) -> Option<R
             return false;
         }
 
-        // Other lengths are so rare for cards, and so common for IDs, that they need further evidence.
-        let is_usual = matches!((digits.len(), prefix / 100), (16, _) | (15, 34 | 37) | (14, 30 | 36 | 38) | (19, 62));
+        let is_usual = has_usual_length(prefix, digits.len());
         let is_grouped = written.len() > digits.len();
         let after = &text[found.start + written.len()..];
         let looks_like_card = (is_usual || is_grouped) && !is_identifier(before, after, is_grouped);
         looks_like_card || is_named || is_called_card(before)
     })
+}
+
+/// `prefix` is the first four digits. Other lengths are so rare for cards, and so common for IDs, that they need
+/// further evidence.
+fn has_usual_length(prefix: u32, length: usize) -> bool {
+    let first_two = prefix / 100;
+    match length {
+        14 => matches!(first_two, 30 | 36 | 38), // Diners Club
+        15 => matches!(first_two, 34 | 37),      // American Express
+        16 => true,
+        19 => first_two == 62, // UnionPay
+        _ => false,
+    }
 }
 
 fn is_called_card(before: &[u8]) -> bool {
@@ -111,8 +125,6 @@ pub(super) fn iban(text: &[u8], found: Range<usize>, _: bool) -> Option<Range<us
 /// A match may include the next word, so it is also tried without its last groups. The test gets each candidate as it
 /// is written, and without its separators.
 fn longest_valid(text: &[u8], found: Range<usize>, is_valid: impl Fn(&[u8], &[u8]) -> bool) -> Option<Range<usize>> {
-    const CHARACTERS_MIN: usize = 13;
-
     // Digits after a decimal point or within a longer word are something else.
     if matches!(text[..found.start], [.., b'0'..=b'9', b'.'] | [.., b'0'..=b'9' | b'A'..=b'Z' | b'a'..=b'z']) {
         return None;
