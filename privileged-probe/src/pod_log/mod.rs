@@ -32,6 +32,8 @@ mod sent_tails;
 mod shares;
 mod sink;
 mod tailed;
+#[cfg(test)]
+mod tests;
 mod watch;
 
 pub use crate::container_mounts::ContainerRoot;

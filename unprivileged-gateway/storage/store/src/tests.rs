@@ -279,3 +279,61 @@ fn unwanted_spans_are_passed_over_although_the_cursor_is_below_the_previous_floo
         assert_eq!(ledger(&storage, Signal::Traces).floor(), end, "at the fill level {fill_level}");
     }
 }
+
+#[test]
+fn the_wait_for_relayed_frames_ends_when_their_commit_fails() {
+    let volume = SimulatedVolume::new(1);
+    let storage = open_on(&volume, &config(&["a"], json!({})));
+    let node = NodeId([2; 16]);
+    let epoch = Epoch { counter: 1, random: 7 };
+    storage.store.begin_relay(Signal::Logs, node, epoch, 0, 0).unwrap();
+    let frame = crate::Relayed {
+        node,
+        epoch,
+        seq: 0,
+        items: 1,
+        codec: wal::Codec::Raw,
+        raw_len: 1,
+        hops: 1,
+        done: &[],
+        payload: b"x",
+        is_ahead: false,
+    };
+    assert!(storage.intake.relay(Signal::Logs, Source::Edge, &frame).unwrap());
+    let mut stored = pin!(storage.store.stored_up_to(Signal::Logs, node));
+    assert_eq!(stored.as_mut().now_or_never(), None);
+
+    volume.directory("logs").set_read_only(true);
+    shard(&storage, Signal::Logs).committer.commit_now();
+    assert_eq!(stored.now_or_never(), Some(0));
+}
+
+#[test]
+fn a_retiring_sampler_passes_damage_at_the_end_of_the_wal() {
+    let policies = json!([{ "name": "all", "type": "always_sample" }]);
+    let mut config = config(&["a"], json!({ "tail_sampling": { "policies": policies } }));
+    // The WAL keeps no frames in memory, so they are read from the disk.
+    config.memory.budget = 0;
+    let storage = open(&config);
+    store_frame(&storage, &request(Signal::Traces, vec![0; 10]));
+    let traces = shard(&storage, Signal::Traces);
+    let disk = storage.store.directory().volume().disk("traces");
+    for name in disk.list().unwrap() {
+        disk.remove(&name).unwrap();
+    }
+    assert!(traces.log.reader(0).read(usize::MAX).unwrap().frames.is_empty(), "the frame should be unreadable");
+
+    let cursor = crate::sampler_cursor::cursor_of(&id("a"));
+    assert!(storage.releases.keep_undecided(traces, &cursor));
+    assert_eq!(traces.log.cursor(&cursor).unwrap().seq, traces.log.stats().synced_seq);
+}
+
+#[test]
+fn saving_an_empty_state_removes_the_sums_of_an_earlier_version() {
+    let volume = SimulatedVolume::new(1);
+    let storage = open_on(&volume, &config(&["a"], json!({})));
+    let disk = volume.directory("");
+    disk.write_durable("summed.bin", b"stale");
+    storage.derived.save();
+    assert_eq!((disk.content("summed.bin"), disk.content("derived.bin")), (None, None));
+}

@@ -46,3 +46,18 @@ pub fn container(pods: &PodIndex, id: &str, uid: &str) -> Option<Container> {
             .unwrap_or_default(),
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_empty_annotation_does_not_hide_the_next_one() {
+        let mut pod = pods::sample("a", "10.0.0.1");
+        pod.meta.annotations.insert(SERVICE[0].into(), String::new());
+        pod.meta.annotations.insert(SERVICE[1].into(), "cart".into());
+        let pods = PodIndex::default();
+        pods.put(Arc::new(pod));
+        assert_eq!(container(&pods, "", "a").unwrap().service.as_deref(), Some("cart"));
+    }
+}

@@ -175,3 +175,61 @@ async fn enqueue(source: &Arc<FrameSource>, in_flight: &mut InFlight, batch: Rea
     }
     in_flight.flush();
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use config::{Config, OnQuarantineFull};
+    use model::signal::Signal;
+    use store::Storage;
+    use store::reader::backlog::Backlog;
+    use store::release::Recipient;
+    use telemetry::Telemetry;
+    use telemetry::steady_clock::Period;
+    use tokio_util::sync::CancellationToken;
+    use wal::{DestinationId, NewFrame};
+
+    #[test]
+    fn a_step_of_the_wall_clock_does_not_age_the_backlog() {
+        const MINUTE: Duration = Duration::from_secs(60);
+        const DAY_NS: u64 = 86_400_000_000_000;
+        let dir = tempfile::tempdir().unwrap();
+        let send = serde_json::json!({ "otlp": { "a": { "endpoint": "http://127.0.0.1:1" } } });
+        let mut config = Config { send: serde_json::from_value(send).unwrap(), ..Config::default() };
+        config.storage.path = dir.path().join("wal");
+        config.storage.max = 64 << 20;
+        config.storage.shards = 1;
+        let storage = Storage::open(&config, Telemetry::new()).unwrap();
+        let store = &storage.store;
+        let shard = store.log(Signal::Logs).unwrap();
+
+        // The frame was stored a minute ago, when the wall clock was a day behind.
+        let appended_at = telemetry::now_ns() - DAY_NS;
+        shard.log.append(NewFrame { parts: &[b"x"], items: 1, appended_at, ..NewFrame::default() }).unwrap();
+        let _synced = shard.log.commit(telemetry::now_ns()).unwrap();
+        let before_step = Period { from: 0, until: appended_at, offset: 0 };
+        store.telemetry().clock().restore(vec![before_step], Some(MINUTE), Duration::ZERO);
+
+        let id = DestinationId::new("otlp", "a");
+        let stop = CancellationToken::new();
+        let source = FrameSource {
+            signal: Signal::Logs,
+            backlog: Backlog::new(store, shard.ledger(&id).unwrap(), OnQuarantineFull::Drop, stop.clone()),
+            recipient: Recipient::new(&config, &id),
+            router: None,
+            files: Arc::default(),
+            id,
+        };
+        let context = StreamContext {
+            log: shard.log.clone(),
+            rounds: shard.committer.rounds(),
+            schedule: store.schedule().clone(),
+            rate_limit: None,
+            stop,
+            core: Default::default(),
+        };
+        let age = backlog_age(store, &source, &context);
+        storage.close();
+        assert!((MINUTE / 2..MINUTE * 60).contains(&age), "{age:?}");
+    }
+}

@@ -142,3 +142,29 @@ pub(crate) fn retry_info(details: &[u8]) -> Option<Duration> {
     let delay = RetryInfo::decode(&info.value[..]).ok()?.retry_delay?;
     Some(Duration::new(u64::try_from(delay.seconds).ok()?, u32::try_from(delay.nanos).ok()?.min(999_999_999)))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use model::wire::put_bytes;
+
+    fn status_with_delay(seconds: i64, nanos: i32) -> Vec<u8> {
+        let mut info = RetryInfo::default();
+        let delay = info.retry_delay.get_or_insert_default();
+        delay.seconds = seconds;
+        delay.nanos = nanos;
+        let mut detail = Vec::new();
+        put_bytes(&mut detail, 1, b"type.googleapis.com/google.rpc.RetryInfo");
+        put_bytes(&mut detail, 2, &info.encode_to_vec());
+        let mut status = Vec::new();
+        put_bytes(&mut status, 3, &detail);
+        status
+    }
+
+    #[test]
+    fn a_negative_retry_delay_is_ignored() {
+        assert_eq!(retry_info(&status_with_delay(2, 5)), Some(Duration::new(2, 5)));
+        assert_eq!(retry_info(&status_with_delay(-2, 0)), None);
+        assert_eq!(retry_info(&status_with_delay(0, -5)), None);
+    }
+}
