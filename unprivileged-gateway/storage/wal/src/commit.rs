@@ -228,9 +228,10 @@ impl Inner {
             self.visible.lock().segments.last().map_or((0, 0), |segment| (segment.n, segment.end));
         committer.file = Some(file);
         committer.dir_dirty = true;
-        committer.place = SegmentRef { segment: committer.newest, nonce: (committer.nonce)(), previous, previous_end };
+        let place = SegmentRef { segment: committer.newest, nonce: (committer.nonce)(), previous, previous_end };
+        committer.move_to(place);
         committer.end = 0;
-        Ok(committer.place)
+        Ok(place)
     }
 
     /// Returns a group that begins with the segment header and a snapshot. The snapshot holds only the watermarks of
@@ -270,7 +271,7 @@ impl Inner {
             committer.removal_pending = false;
         }
         // A removed file still accepts writes and syncs, but neither a reader nor the next start would find them.
-        if matches!(self.disk.contains(&segment::name(committer.place.segment)), Ok(false)) {
+        if matches!(self.disk.contains(&committer.file_name), Ok(false)) {
             return Err(io::Error::other("another program has removed the segment's file"));
         }
         Ok(())
@@ -432,6 +433,11 @@ impl Inner {
 }
 
 impl Committer {
+    pub(crate) fn move_to(&mut self, place: SegmentRef) {
+        self.place = place;
+        self.file_name = segment::name(place.segment);
+    }
+
     /// Moves the end of the current segment past a group that is synced.
     fn note_written(&mut self, pending: &PendingCommit, now: u64) {
         let PendingCommit { group, begun, .. } = pending;

@@ -159,6 +159,8 @@ pub(crate) struct Committer {
     pub(crate) nonce: Box<dyn FnMut() -> u64 + Send>,
     pub(crate) file: Option<Arc<dyn DiskFile>>,
     pub(crate) place: SegmentRef,
+    /// The name of that segment's file, which every commit looks up.
+    pub(crate) file_name: String,
     /// The offset up to which the current segment is written and synced.
     pub(crate) end: u64,
     pub(crate) opened_at: u64,

@@ -76,6 +76,7 @@ fn open(disk: Arc<dyn Disk>, options: LogOptions, now: u64) -> io::Result<(Log, 
             nonce: options.nonce,
             file: None,
             place: SegmentRef::default(),
+            file_name: String::new(),
             end: 0,
             opened_at: now,
             holds_frames: false,
@@ -316,7 +317,7 @@ impl Inner {
         self.sync_and_rename(&*file, number)?;
 
         committer.newest = number;
-        committer.place = place;
+        committer.move_to(place);
         committer.end = segment.end;
         committer.file = Some(file);
         committer.with_snapshot.push(number);

@@ -106,6 +106,12 @@ impl Stream {
         Part::new(self, &self.blocks)
     }
 
+    /// Returns the bytes that the stream occupies, without its labels.
+    pub(super) fn memory(&self) -> usize {
+        let buffers = self.entries.capacity() + self.packed.capacity() + self.blocks.capacity() * size_of::<Block>();
+        size_of::<Stream>() + buffers
+    }
+
     /// Resets the stream for another label set, and keeps its buffers.
     pub(super) fn clear(&mut self) {
         for buffer in [&mut self.entries, &mut self.packed] {

@@ -16,7 +16,9 @@ const STEP_FIRST: usize = 64 << 10;
 const STEP_MAX: usize = 512 << 10;
 /// The base-2 logarithm of the maximum zstd window. This allows 16 MiB, the size of the largest request.
 const ZSTD_WINDOW_LOG_MAX: u32 = 24;
-const GZIP_WINDOW_LOG: u8 = 15;
+/// The first bytes of a gzip member whose header has no optional fields, such as a file name (RFC 1952).
+const PLAIN_GZIP: &[u8] = b"\x1f\x8b\x08\x00";
+const PLAIN_GZIP_HEADER_BYTES: usize = 10;
 /// The first bytes of a snappy stream, which distinguish it from a bare block.
 const SNAPPY_STREAM: &[u8] = b"\xff\x06\x00\x00sNaPpY";
 /// The block sizes of lz4 frames for the codes 4 to 7, in bytes. The decoder holds about three blocks.
@@ -173,15 +175,31 @@ async fn small_gzip(compressed: &[u8], max: usize, memory: &mut RequestMemory) -
     Ok(out)
 }
 
-/// Returns `None` unless the input is exactly one valid member of at most `length` bytes.
+/// Returns `None` unless the input is exactly one valid member with a plain header. `length` is its stated size.
 fn gzip_member(compressed: &[u8], length: usize) -> Option<Bytes> {
-    let mut decoder = flate2::Decompress::new_gzip(GZIP_WINDOW_LOG);
-    let mut out = Vec::with_capacity(length);
-    let status = decoder.decompress_vec(compressed, &mut out, flate2::FlushDecompress::Finish).ok()?;
-    if status != flate2::Status::StreamEnd || decoder.total_in() != compressed.len() as u64 {
+    // A new decoder is costly for a small request. flate2 cannot reset one for gzip, so this one reads bare deflate.
+    const HAS_ZLIB_HEADER: bool = false;
+    thread_local!(static DECODER: RefCell<flate2::Decompress> = RefCell::new(flate2::Decompress::new(HAS_ZLIB_HEADER)));
+
+    if !compressed.starts_with(PLAIN_GZIP) {
         return None;
     }
-    Some(out.into())
+    let (content, _length) = compressed.get(PLAIN_GZIP_HEADER_BYTES..)?.split_last_chunk::<4>()?;
+    let (deflated, checksum) = content.split_last_chunk::<4>()?;
+
+    let mut out = Vec::with_capacity(length);
+    let is_whole = DECODER.with_borrow_mut(|decoder| {
+        decoder.reset(HAS_ZLIB_HEADER);
+        let status = decoder.decompress_vec(deflated, &mut out, flate2::FlushDecompress::Finish);
+        matches!(status, Ok(flate2::Status::StreamEnd)) && decoder.total_in() == deflated.len() as u64
+    });
+    if !is_whole || out.len() != length {
+        return None;
+    }
+
+    let mut crc = flate2::Crc::new();
+    crc.update(&out);
+    if crc.sum() == u32::from_le_bytes(*checksum) { Some(out.into()) } else { None }
 }
 
 /// Decompresses a zstd frame whose declared size fits in one step, which needs neither a window nor its own decoder.
@@ -210,4 +228,30 @@ async fn snappy_block(compressed: Bytes, max: usize, memory: &mut RequestMemory)
     drop(compressed);
     memory.shrink_to(out.len() as u64);
     Ok(Bytes::from(out))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reused_gzip_decoder_agrees_with_a_new_one_on_every_flipped_bit() {
+        let plain = b"GET /cart 200, GET /cart 500, PUT /order 201; ".repeat(20);
+        let mut valid = Vec::new();
+        flate2::read::GzEncoder::new(&plain[..], flate2::Compression::default()).read_to_end(&mut valid).unwrap();
+
+        // The last two bytes stay, because they would state a size that the caller does not pass on.
+        for bit in 0..8 * (valid.len() - 2) {
+            let mut changed = valid.clone();
+            changed[bit / 8] ^= 1 << (bit % 8);
+            let length = u32::from_le_bytes(*changed.last_chunk().unwrap()) as usize;
+            if let Some(out) = gzip_member(&changed, length) {
+                let mut expected = Vec::new();
+                flate2::read::MultiGzDecoder::new(&changed[..]).read_to_end(&mut expected).unwrap();
+                assert_eq!(out, expected, "bit {bit}");
+            }
+            assert_eq!(gzip_member(&valid, plain.len()).unwrap(), plain, "after bit {bit}");
+        }
+        assert_eq!(gzip_member(&valid.repeat(2), plain.len()), None);
+    }
 }

@@ -158,8 +158,11 @@ async fn serve_http2(stream: impl Stream, handler: Arc<impl Handler>, accepted: 
         })
     });
 
+    // gRPC has no use for a date, and each new one would be compressed and kept in the connection's table of headers.
+    let is_grpc_listener = source == Source::OtlpGrpc;
     let mut builder = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
     builder
+        .auto_date_header(!is_grpc_listener)
         .timer(TokioTimer::new())
         .initial_stream_window_size(window)
         .initial_connection_window_size(window)

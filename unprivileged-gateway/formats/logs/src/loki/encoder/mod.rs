@@ -34,7 +34,7 @@ pub struct Encoder {
     by_labels: ByHash<usize>,
     /// Cleared streams whose buffers are reused.
     free_streams: Vec<Stream>,
-    spare_streams: usize,
+    spare_bytes: usize,
     scope: MetadataLevel,
     /// The buffer for one line in Alloy's format.
     line: Vec<u8>,
@@ -46,8 +46,8 @@ pub struct Encoder {
     pub times: DistinctTimes,
 }
 
-/// The maximum number of cleared streams that are kept for reuse. Each holds at most 256 KiB.
-const SPARE_STREAMS: usize = 32;
+/// The maximum memory of the cleared streams that are kept for reuse. They may be a few large ones or many small ones.
+const SPARE_BYTES: usize = 4 << 20;
 
 struct RequestContext<'a> {
     seq: u64,
@@ -79,7 +79,7 @@ impl Encoder {
             streams: Vec::new(),
             by_labels: ByHash::default(),
             free_streams: Vec::new(),
-            spare_streams: SPARE_STREAMS,
+            spare_bytes: SPARE_BYTES,
             scope: MetadataLevel::default(),
             line: Vec::new(),
             bytes: 0,
@@ -356,7 +356,7 @@ impl Encoder {
     /// Returns an empty encoder with the same settings, whose entries this one can [`Encoder::append`].
     pub fn helper(&self) -> Encoder {
         let Encoder { push_bytes, block_bytes, .. } = *self;
-        Encoder { push_bytes, block_bytes, spare_streams: SPARE_STREAMS / 4, ..Encoder::new(self.options.clone()) }
+        Encoder { push_bytes, block_bytes, spare_bytes: SPARE_BYTES / 4, ..Encoder::new(self.options.clone()) }
     }
 
     /// Adds the entries of a helper after those of this encoder.
@@ -375,9 +375,12 @@ impl Encoder {
         self.bytes = 0;
         self.by_labels.clear();
         self.caches.severities.release_oversized();
+
+        let mut kept_bytes: usize = self.free_streams.iter().map(Stream::memory).sum();
         for mut stream in self.streams.drain(..) {
-            if self.free_streams.len() < self.spare_streams {
-                stream.clear();
+            stream.clear();
+            if kept_bytes + stream.memory() <= self.spare_bytes {
+                kept_bytes += stream.memory();
                 self.free_streams.push(stream);
             }
         }

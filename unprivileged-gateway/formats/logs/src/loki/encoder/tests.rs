@@ -28,7 +28,18 @@ fn memory_does_not_grow_with_the_number_of_resources() {
     let added = encoder.add(1, &intake_meta, &request("host.name", &"x".repeat(1 << 20)));
     assert_eq!((added.entries, added.cut), (1, 1));
     assert!(encoder.cache.bytes() < 5 << 20, "{}", encoder.cache.bytes());
-    assert!(encoder.free_streams.len() <= SPARE_STREAMS);
+}
+
+#[test]
+fn the_buffers_of_many_streams_are_reused_within_a_limit() {
+    let mut encoder = Encoder::new(Options::default());
+    encoder.spare_bytes = 256 << 10;
+    for n in 0..2_000 {
+        encoder.add(n, &IntakeMetadata::default(), &request("service.name", &n.to_string()));
+    }
+    encoder.finish(&Packing::default());
+    assert!(encoder.free_streams.len() >= 200);
+    assert!(encoder.free_streams.iter().map(Stream::memory).sum::<usize>() <= encoder.spare_bytes);
 }
 
 #[test]
