@@ -77,8 +77,17 @@ impl Late {
         if self.due.len() >= DUE_MAX {
             return false;
         }
-        self.due.insert(id, ranges);
+        self.make_due(id, ranges);
         true
+    }
+
+    /// The trace may be due already, if its decision was forgotten and made again.
+    fn make_due(&mut self, id: TraceId, mut ranges: Vec<Range<u64>>) {
+        if let Some(earlier) = self.due.remove(&id) {
+            ranges = joined([earlier, ranges].concat());
+            ranges.reverse();
+        }
+        self.due.insert(id, ranges);
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -134,7 +143,11 @@ impl Late {
         let Some(job) = &mut self.job else { return };
         match outcome(&copier.shard().log, &job.copies) {
             Outcome::Pending => return,
-            Outcome::Refused => self.due.append(&mut job.traces),
+            Outcome::Refused => {
+                for (id, ranges) in std::mem::take(&mut job.traces) {
+                    self.make_due(id, ranges);
+                }
+            }
             Outcome::Synced => {}
         }
         self.job = None;
@@ -253,4 +266,17 @@ fn take_released(released: &mut HashMap<u64, u32>, record_key: u64) -> bool {
     }
     *times_released -= 1;
     true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_trace_that_is_due_twice_keeps_all_its_ranges() {
+        let mut late = Late::default();
+        assert!(late.add(7, vec![0..2, 8..9]));
+        assert!(late.add(7, vec![0..3, 4..5]));
+        assert_eq!(late.due[&7], [0..3, 4..5, 8..9]);
+    }
 }
