@@ -6,10 +6,10 @@
 
 use parking_lot::Mutex;
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use wal::NodeId;
+use wal::{Disk, Durability, NodeId, RealDisk};
 
 /// The name of the file in `storage.path`.
 pub(super) const FILE: &str = "edges";
@@ -37,13 +37,13 @@ pub(super) enum OwnershipError {
 /// The certificate name of each node. It is cheap to clone.
 #[derive(Clone)]
 pub(super) struct NodeOwners {
-    path: PathBuf,
+    storage: PathBuf,
     writing: Arc<Mutex<()>>,
 }
 
 impl NodeOwners {
     pub(super) fn new(storage: &Path) -> NodeOwners {
-        NodeOwners { path: storage.join(FILE), writing: Arc::default() }
+        NodeOwners { storage: storage.into(), writing: Arc::default() }
     }
 
     /// Checks that `node` belongs to one of the certificate's names. A new node is recorded under the first name, and
@@ -55,7 +55,7 @@ impl NodeOwners {
         is_revoked: &dyn Fn(&str) -> bool,
     ) -> Result<String, OwnershipError> {
         let _one_writer = self.writing.lock();
-        let file = || self.path.display().to_string();
+        let file = || self.storage.join(FILE).display().to_string();
         let disk = |source| OwnershipError::Disk { file: file(), source };
         let contents = self.read().map_err(disk)?;
 
@@ -74,15 +74,15 @@ impl NodeOwners {
             return Err(OwnershipError::Crowded { file: file() });
         }
         let name = names.first().map_or("", String::as_str);
-        // If a crash has truncated the last line, the new one must not be joined to it.
+        // An editor may have omitted the last newline.
         let begin = if contents.is_empty() || contents.ends_with('\n') { "" } else { "\n" };
-        self.append(&format!("{begin}{id} {name}\n")).map_err(disk)?;
+        self.write(&format!("{contents}{begin}{id} {name}\n")).map_err(disk)?;
         Ok(name.to_owned())
     }
 
     fn read(&self) -> io::Result<String> {
         let mut bytes = Vec::new();
-        match File::open(&self.path) {
+        match File::open(self.storage.join(FILE)) {
             Ok(file) => file.take((NODES_MAX * LINE_BYTES_MAX) as u64).read_to_end(&mut bytes)?,
             Err(e) if e.kind() == io::ErrorKind::NotFound => 0,
             Err(e) => return Err(e),
@@ -90,15 +90,10 @@ impl NodeOwners {
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 
-    fn append(&self, line: &str) -> io::Result<()> {
-        let is_new = !self.path.exists();
-        let mut file = File::options().append(true).create(true).open(&self.path)?;
-        file.write_all(line.as_bytes())?;
-        file.sync_data()?;
-        if is_new && let Some(directory) = self.path.parent() {
-            File::open(directory)?.sync_all()?;
-        }
-        Ok(())
+    /// Replaces the whole file, because an append that is cut short would bind its node to a part of the name.
+    fn write(&self, contents: &str) -> io::Result<()> {
+        let disk: &dyn Disk = &RealDisk::open(&self.storage)?;
+        disk.replace_file(FILE, contents.as_bytes(), Durability::Synced)
     }
 }
 
@@ -145,6 +140,19 @@ mod tests {
         let admit = |name, revoked: &str| owners.admit(two, &names(&[name]), &|owner| owner == revoked).ok();
         assert_eq!(admit("new", "a.example"), Some("new".to_owned()), "the disk of a revoked edge can join again");
         assert_eq!((admit("other", "a.example"), admit("new", "")), (None, Some("new".to_owned())));
+        Ok(())
+    }
+
+    #[test]
+    fn a_failed_write_leaves_the_list_as_it_was() -> io::Result<()> {
+        let directory = tempfile::tempdir()?;
+        let owners = NodeOwners::new(directory.path());
+        assert!(owners.admit(NodeId([1; 16]), &names(&["a.example"]), &|_| false).is_ok());
+        let before = owners.read()?;
+
+        std::os::unix::fs::symlink("/dev/full", directory.path().join("edges.new"))?;
+        assert!(owners.admit(NodeId([2; 16]), &names(&["b.example"]), &|_| false).is_err());
+        assert_eq!(owners.read()?, before);
         Ok(())
     }
 
