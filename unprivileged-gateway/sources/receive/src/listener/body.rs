@@ -203,9 +203,11 @@ where
         let mut idle_timeout: Pin<Box<Sleep>> = Box::pin(sleep(BODY_IDLE));
 
         let Reader { body, memory, .. } = self;
-        // This yields `None` after either timeout. The remaining `max_wait` then decides which one is reported.
+        let mut has_capacity = false;
+        // This yields `None` after either timeout.
         let frame = poll_fn(|context| {
-            if memory.permit.poll_capacity(context) {
+            has_capacity = memory.permit.poll_capacity(context);
+            if has_capacity {
                 if let Poll::Ready(frame) = Pin::new(&mut *body).poll_frame(context) {
                     return Poll::Ready(Some(frame));
                 }
@@ -218,8 +220,8 @@ where
         self.memory.max_wait = self.memory.max_wait.saturating_sub(start.elapsed());
         match frame {
             Some(frame) => Ok(frame),
-            None if self.memory.max_wait.is_zero() => Err(self.no_capacity_error()),
-            None => Err(self.timeout_error()),
+            None if has_capacity => Err(self.timeout_error()),
+            None => Err(self.no_capacity_error()),
         }
     }
 

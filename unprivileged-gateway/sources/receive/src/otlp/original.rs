@@ -6,6 +6,7 @@ use crate::listener::body::RequestMemory;
 use crate::listener::decompress::{ContentCoding, inflate};
 use crate::listener::errors::RequestError;
 use bytes::Bytes;
+use std::io::Read;
 use std::ops::RangeInclusive;
 
 /// The uncompressed sizes that qualify. Smaller requests are joined for the backend, and larger ones may be too large.
@@ -45,8 +46,11 @@ fn is_forwardable(coding: ContentCoding, compressed: &[u8], length: usize) -> bo
         return false;
     }
     match (coding, compressed) {
-        // A member ends with its own uncompressed length, so this shows that there is only one.
-        (ContentCoding::Gzip, _) => compressed.ends_with(&(length as u32).to_le_bytes()),
+        // A member ends with its own uncompressed length, so any earlier member is empty. The first must have data.
+        (ContentCoding::Gzip, _) => {
+            compressed.ends_with(&(length as u32).to_le_bytes())
+                && flate2::bufread::GzDecoder::new(compressed).read_exact(&mut [0]).is_ok()
+        }
         (ContentCoding::Zstd, [_, _, _, _, flags, window, ..]) => {
             (flags & SINGLE_SEGMENT != 0 || *window <= ZSTD_WINDOW_MAX)
                 && zstd::zstd_safe::find_frame_compressed_size(compressed) == Ok(compressed.len())
@@ -78,6 +82,7 @@ mod tests {
             (ContentCoding::Gzip, gzip(&plain), 200_000, true),
             (ContentCoding::Gzip, [&plain[..], &gzip(&plain)].concat(), 200_000, false),
             (ContentCoding::Gzip, gzip(&plain).repeat(2), 400_000, false),
+            (ContentCoding::Gzip, [gzip(&[]), gzip(&plain)].concat(), 200_000, false),
             (ContentCoding::Gzip, gzip(&plain[..1_000]), 1_000, false),
             (ContentCoding::Zstd, zstd(&plain, 23), 200_000, true),
             (ContentCoding::Zstd, zstd(&plain, 24), 200_000, false),

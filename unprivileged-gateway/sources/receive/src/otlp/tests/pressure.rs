@@ -283,3 +283,13 @@ async fn decompressed_and_translated_bytes_are_charged_too() -> Outcome {
     listeners.permits_released().await;
     Ok(())
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_body_that_stalls_after_waiting_for_memory_is_slow() -> Outcome {
+    let budget = Budget::new(8 * MIB);
+    let all = budget.take(BudgetShare::Scrape, budget.limit(), Duration::ZERO).await?;
+    let mut reader = crate::listener::body::Reader::new(Stalled(None), &budget);
+    let (chunk, ()) = tokio::join!(biased; reader.chunk(), async { drop(all) });
+    assert_eq!(chunk.unwrap_err().reason(), "slow");
+    Ok(())
+}
