@@ -102,7 +102,7 @@ mod tests {
     #[test]
     fn the_listeners_for_logs_are_checked() {
         let udp = "receive.syslog.a.udp=127.0.0.1:1514";
-        let table: [(&[&str], &str); 15] = [
+        let table: [(&[&str], &str); 16] = [
             (&["receive.loki.listen=0.0.0.0:3500"], "`receive.loki` has no `auth`"),
             (&["receive.loki.labels.1st=a"], "`1st` is not a valid label name"),
             (&["receive.loki.max_request=1GiB"], "`receive.loki.max_request` is 1GiB, more than half"),
@@ -110,6 +110,7 @@ mod tests {
                 &["receive.loki.time=receipt", "send.loki.a.url=http://localhost:3500/loki/api/v1/push"],
                 "`send.loki.a` sends to 127.0.0.1:3500, which is this gateway's own listener",
             ),
+            (&["send.pyroscope.a.url=http://localhost:4318"], "`send.pyroscope.a` sends to 127.0.0.1:4318, which is"),
             (&["receive.syslog.a.time=receipt"], "`receive.syslog.a` has no address"),
             (&["receive.syslog.a.udp=0.0.0.0:1514"], "but the listener has no `auth`"),
             (&["receive.syslog.a.tcp=0.0.0.0:1514"], "add `auth: mtls` below `receive.syslog.a`"),

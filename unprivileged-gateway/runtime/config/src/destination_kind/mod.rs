@@ -75,7 +75,8 @@ impl<'a> DestinationRef<'a> {
             Self::Loki(to) => Some(("url", &to.url)),
             Self::Otlp(to) => Some(("endpoint", &to.endpoint)),
             Self::RemoteWrite(to) => Some(("url", &to.url)),
-            Self::Pyroscope(_) | Self::Prometheus(_) | Self::Edge(_) => None,
+            Self::Pyroscope(to) => Some(("url", &to.url)),
+            Self::Prometheus(_) | Self::Edge(_) => None,
         }
     }
 
