@@ -78,9 +78,11 @@ mod tests {
     #[test]
     fn only_one_ordinary_frame_of_a_useful_size_is_forwarded() {
         let plain = vec![b'x'; 200_000];
+        let mut incompressible = plain.clone();
+        fastrand::Rng::with_seed(1).fill(&mut incompressible);
         for (coding, compressed, length, expected) in [
             (ContentCoding::Gzip, gzip(&plain), 200_000, true),
-            (ContentCoding::Gzip, [&plain[..], &gzip(&plain)].concat(), 200_000, false),
+            (ContentCoding::Gzip, gzip(&incompressible), 200_000, false),
             (ContentCoding::Gzip, gzip(&plain).repeat(2), 400_000, false),
             (ContentCoding::Gzip, [gzip(&[]), gzip(&plain)].concat(), 200_000, false),
             (ContentCoding::Gzip, gzip(&plain[..1_000]), 1_000, false),
