@@ -36,8 +36,8 @@ fn agrees(name: &str, value: &Value) -> bool {
         "requestid" => true,
         // Its message may be a warning, but a number says that records were rejected.
         "partialsuccess" => {
-            let mut members = value.as_object().into_iter().flatten();
-            members.all(|(name, value)| !name.starts_with("rejected") || is_nothing(value))
+            let Some(members) = value.as_object() else { return is_nothing(value) };
+            members.iter().all(|(name, value)| !name.to_ascii_lowercase().starts_with("rejected") || is_nothing(value))
         }
         "ok" | "success" => *value == Value::Bool(true) || value.as_u64() == Some(1),
         "status" | "code" | "result" => is_success(value),
@@ -76,5 +76,7 @@ mod tests {
         let with = |members: &str| is_usual(format!(r#"{{"partialSuccess":{{{members}}}}}"#).as_bytes());
         assert!(with("") && with(r#""rejectedLogRecords":"0","errorMessage":"slow down""#));
         assert!(!with(r#""rejectedLogRecords":"5""#) && !with(r#""rejected_data_points":5"#));
+        assert!(!with(r#""RejectedSpans":5"#) && !is_usual(br#"{"partialSuccess":true}"#));
+        assert!(is_usual(br#"{"partialSuccess":null}"#));
     }
 }
