@@ -181,7 +181,7 @@ otelcol() {
     local manifest=$ROOT/unprivileged-gateway/tests/benches/$1.yaml version directory
     version=$(sed -n 's/.*batchprocessor //p' "$manifest")
     # A changed manifest needs a new build.
-    directory=$ROOT/target/tools/$1-$version-$(cksum <"$manifest" | cut -d" " -f1)
+    directory=$(target_dir)/tools/$1-$version-$(cksum <"$manifest" | cut -d" " -f1)
     if [ ! -x "$directory/otelcol" ] && [ "${COMPILE:-yes}" = yes ] && need_conda go go; then
         mkdir -p "$directory"
         (cd "$directory" && go run "go.opentelemetry.io/collector/cmd/builder@$version" --config "$manifest") >&2
