@@ -4,9 +4,17 @@
 //! of its own. A *trial* is a request with one record, which shows whether the destination accepts anything. A
 //! *control* is a trial that repeats a record which was accepted before.
 //!
-//! A *suspect* is an entry that has failed more often than by chance. The *proof* that its records are the cause is
-//! that it keeps failing while other requests are accepted. A failure that may be due to the records costs their group
-//! *credit*, which time restores.
+//! The *noise* is the estimated share of attempts that fail by chance. A failure is *confirmed* if another request was
+//! sent and accepted since the previous failure, which cannot happen in an outage. The evidence against an entry grows
+//! in three steps, each of which takes more failures if the noise is high:
+//!
+//! 1. It is a *suspect* once it has failed more often than is likely by chance.
+//! 2. It is *explained* once so many failures are confirmed that its records are a more likely cause than the
+//!    destination, or once a response blames the records.
+//! 3. A much longer run of confirmed failures is the *proof* that its records are the cause.
+//!
+//! A suspect is *searched*: it is split until the failing records are alone. A failure that may be due to the records
+//! costs their group *credit*, which time restores.
 
 use crate::backlog::{Backlog, BacklogKey};
 use crate::budget::Budgets;
@@ -42,8 +50,11 @@ pub struct Engine<R> {
     pub(crate) options: Options,
     pub(crate) backlog: Backlog<R>,
     pub(crate) health: Health,
+    /// The sources of which a record was rejected lately.
     pub(crate) precedents: Precedents,
+    /// Limits the extra requests that the search of each source may cause.
     pub(crate) budgets: Budgets,
+    /// After some refusals, it keeps *doubtful* streams, which are new or were refused, apart from accepted ones.
     pub(crate) sieve: Sieve,
     pub(crate) rng: Rng,
     /// The last accepted request. If nothing else can show that the destination works, one of its records is repeated.
@@ -130,8 +141,10 @@ enum Queue {
 
 /// The queues of the entries that a walk over the backlog has passed.
 ///
-/// An entry waits for the earlier entries in its queues. The exception is the parts of one request that have the same
-/// place in the backlog, because those share no stream.
+/// The backlog is sorted by *offset*, which identifies a pushed request, and then by *place*, which orders the parts
+/// into which that request was split. An entry waits for the earlier entries in its queues, except for those with the
+/// same offset and place, which share no stream with it. For example, of three entries of one queue at (0, 0), (0, 0)
+/// and (500, 0), the first two may be sent together, and the third waits for both.
 #[derive(Default)]
 struct OccupiedQueues {
     /// The offset and the place of the last entry.
@@ -177,6 +190,7 @@ impl<R: Request> Engine<R> {
 
     /// Adds a request after all others. The caller reads more only while [`Engine::has_capacity`].
     pub fn push(&mut self, request: R, waiting_since: Instant) {
+        // Each pushed request pays for one extra request of the searches, and for one of the sieve.
         self.budgets.note_push();
         self.sieve.earn(1);
         self.backlog.push(Entry::new(request, waiting_since));
@@ -271,15 +285,15 @@ impl<R: Request> Engine<R> {
 
     /// Returns the requests that have failed. Those in flight are returned by [`Engine::respond`] if they fail again.
     ///
-    /// If the memory is full and nothing was ever accepted, all requests are returned. The unsent ones are only blocked
-    /// by the others, and any records that could show that the destination works come after them.
+    /// If the memory is full and there is no control, the unsent requests are returned too. That makes room for new
+    /// records, which may show that the destination works.
     pub fn withdraw_failing(&mut self) -> Vec<Settled<R>> {
-        let is_stuck = self.control.is_none() && !self.has_capacity();
-        let is_failing = |entry: &Entry<R>| is_stuck || entry.failed_at.is_some();
-        for entry in self.backlog.entries.values_mut().filter(|entry| entry.state.is_in_flight() && is_failing(entry)) {
+        let withdraws_all = self.control.is_none() && !self.has_capacity();
+        let is_chosen = |entry: &Entry<R>| withdraws_all || entry.failed_at.is_some();
+        for entry in self.backlog.entries.values_mut().filter(|entry| entry.state.is_in_flight() && is_chosen(entry)) {
             entry.state = EntryState::Withdrawing;
         }
-        self.withdraw_entries(|_, entry| is_failing(entry))
+        self.withdraw_entries(|_, entry| is_chosen(entry))
     }
 
     /// Returns the requests that are proven to fail, without waiting for [`Options::patience`] to expire.
@@ -287,20 +301,24 @@ impl<R: Request> Engine<R> {
         self.withdraw_entries(|engine, entry| engine.is_proven_to_fail(entry, now))
     }
 
+    /// Whether there is proof against the only record of an isolated entry, or against its whole group.
     fn is_proven_to_fail(&self, entry: &Entry<R>, now: Instant) -> bool {
         let Some(id) = entry.group else { return false };
         let group = &self.backlog.groups[&id];
-        // A known reason, such as the age of samples, proves nothing about the requests that were not sent yet.
+        // A group stores `None` if the response gave a known reason for invalid records, such as the age of samples.
+        // That proves nothing about the requests that were not sent yet.
         let has_known_reason = group.last_failure.is_none();
         if self.health.is_down || has_known_reason {
             return false;
         }
 
         let noise = &self.health.noise;
-        if entry.is_single() && entry.failures.confirmed >= noise.proof_without_precedent() {
+        let failures_for_proof = noise.proof_without_precedent();
+        if entry.is_single() && entry.failures.confirmed >= failures_for_proof {
             return true;
         }
-        // One record that fails repeatedly proves nothing about those after it, so different ones must have failed.
+        // One record that fails repeatedly proves nothing about those after it. So at least `SAMPLES` different
+        // records must have failed, each in a request of its own.
         group.failed_records >= SAMPLES && group.fails_entirely(noise, now)
     }
 
@@ -396,8 +414,9 @@ impl<R: Request> Engine<R> {
 
     fn slot_for(&self, entry: &Entry<R>) -> Slot {
         let Some(id) = entry.group else { return Slot::Ordinary };
-        let is_failing = entry.is_suspect() || self.health.noise.explains(self.backlog.groups[&id].failures.confirmed);
-        if is_failing { Slot::Suspect } else { Slot::Ordinary }
+        let confirmed_failures = self.backlog.groups[&id].failures.confirmed;
+        let group_fails_beyond_chance = self.health.noise.explains(confirmed_failures);
+        if entry.is_suspect() || group_fails_beyond_chance { Slot::Suspect } else { Slot::Ordinary }
     }
 
     /// Returns the queues in which an entry must wait for its turn. There are none if its order does not matter.
@@ -418,11 +437,7 @@ impl<R: Request> Engine<R> {
 
     /// Returns the time before which an entry must not be sent.
     fn ready_at(&self, key: BacklogKey, entry: &Entry<R>, now: Instant) -> Option<Instant> {
-        let retry_at = match entry.state {
-            EntryState::Pausing { soon, .. } if entry.failures.can_confirm(self.health.serials) => Some(soon),
-            EntryState::Pausing { due, .. } => Some(due),
-            EntryState::Ready | EntryState::InFlight | EntryState::Withdrawing => None,
-        };
+        let retry_at = self.end_of_pause(entry);
         let Some(group) = entry.group.map(|id| &self.backlog.groups[&id]) else { return retry_at };
         // A throttled request that has waited too long is sent immediately, so that it is either accepted or given up.
         let paced = group
@@ -435,6 +450,14 @@ impl<R: Request> Engine<R> {
             Some(at) if !self.is_overdue(key, entry, now) => ready_at.max(Some(at)),
             _ => ready_at,
         }
+    }
+
+    /// Returns when a failed entry may be retried. Its pause has an early end, `soon`, and a regular one, `due`.
+    fn end_of_pause(&self, entry: &Entry<R>) -> Option<Instant> {
+        let EntryState::Pausing { soon, due } = entry.state else { return None };
+        // An early retry is useful once another request was accepted, because a failure would then be confirmed.
+        let was_another_accepted = entry.failures.can_confirm(self.health.serials);
+        Some(if was_another_accepted { soon } else { due })
     }
 
     /// Whether the time or the memory for searching an isolated entry is used up.
