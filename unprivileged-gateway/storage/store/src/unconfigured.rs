@@ -79,15 +79,18 @@ impl SignalLog {
         }
     }
 
-    /// Drops the records of the unconfigured destinations that precede `start`.
-    fn shorten_unconfigured(&self, start: Cursor, telemetry: &Telemetry) {
+    /// Drops the records of the unconfigured destinations that precede `keep_from`.
+    fn shorten_unconfigured(&self, keep_from: Cursor, telemetry: &Telemetry) {
         let configured = self.configured.load();
         let cursors = configured
             .iter()
             .filter(|to| Role::of_kind(&to.kind) != Role::View)
             .filter_map(|to| self.log.cursor(&to.id()));
         // Dropping beyond the slowest configured destination would free no space.
-        let end = cursors.chain([start]).min_by_key(|cursor| cursor.seq).unwrap_or(start);
+        let end = match cursors.min_by_key(|cursor| cursor.seq) {
+            Some(slowest) if slowest.seq <= keep_from.seq => slowest,
+            _ => keep_from,
+        };
 
         for id in self.log.unconfigured() {
             let Some(cursor) = self.log.cursor(&id).filter(|cursor| cursor.seq < end.seq) else { continue };
@@ -95,7 +98,8 @@ impl SignalLog {
             // A destination that came with a hand-over gets its ledger at the next reload.
             let Some(ledger) = self.ledger(&id) else {
                 telemetry.dropped(self.signal, NOT_CONFIGURED, items);
-                self.log.advance(&id, end.seq, items, end.seq);
+                let sent_upto = end.seq;
+                self.log.advance(&id, end.seq, items, sent_upto);
                 continue;
             };
 
@@ -106,8 +110,9 @@ impl SignalLog {
                      dropped; configure it again, or remove it with `gateway wal forget`"
                 );
             }
-            let mut step =
-                CursorStep { counts: Counts::of(Outcome::Dropped(NOT_CONFIGURED), items), ..Default::default() };
+            // `counts` says what became of the records, and `extend` says how far the cursor moves.
+            let counts = Counts::of(Outcome::Dropped(NOT_CONFIGURED), items);
+            let mut step = CursorStep { counts, ..Default::default() };
             step.extend(end.seq, items);
             ledger.pass(&step);
         }
@@ -147,10 +152,13 @@ impl Store {
         }
         // A second thread would count the same records again.
         let Some(_guard) = self.0.reconfiguring.try_lock() else { return };
+        // For example, a WAL that is 80 % full gets to 60 % by keeping the newest three quarters of its bytes.
+        let share_to_keep = GIVES_WAY_TO / fill;
         // A WAL that a reload has just opened has no ledgers, and does not know yet what is configured.
         let registered = self.shards(signal).iter().filter(|shard| !shard.ledgers.load().is_empty());
         for shard in registered.filter(|shard| !shard.log.unconfigured().is_empty()) {
-            shard.shorten_unconfigured(shard.log.newest_segments(GIVES_WAY_TO / fill), self.telemetry());
+            let keep_from = shard.log.newest_segments(share_to_keep);
+            shard.shorten_unconfigured(keep_from, self.telemetry());
         }
     }
 }

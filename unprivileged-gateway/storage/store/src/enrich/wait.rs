@@ -7,7 +7,12 @@
 //! If a rule depends on the pod, the pod is *required*: the request may wait longer, and is refused while the API
 //! server cannot say who has sent it.
 //!
-//! The caller's `work` looks up the pod of each resource with a [`PodFinder`]. It runs again for each attempt.
+//! The caller's `work` looks up the pod of each resource with a [`PodFinder`]. It runs again for each attempt. The
+//! finder then answers three questions:
+//!
+//! - `is_complete`: does every resource have its pod, or is it known to have none? This is the outcome of a wait.
+//! - `may_find_more`: could a pod or container that is starting supply what is missing? This causes the ordinary wait.
+//! - `may_lack_pod`: could a failing watch have missed a pod? This matters only if the pod is required.
 
 use super::sender::{PodFinder, Sender};
 use crate::incoming::{Refusal, RefusalReason, unavailable};
@@ -54,14 +59,19 @@ impl Attributor {
         bytes: usize,
         work: impl Fn(&mut PodFinder<'_>) -> T,
     ) -> Result<Option<(T, RequestAttribution)>, Refusal> {
-        // A gateway that is not ready for lack of its pods can still get requests, since the Service learns that
-        // through the same API server. It refuses them, so that a retry can reach a replica that knows the pods.
-        let is_unready = !self.pods.is_watched() && self.pods.must_wait_for_list();
-        if !self.pods.is_required(target) && !is_unready {
-            return Ok(self.attribute(sender, bytes, work).await);
+        if self.lacks_pod_list() || self.pods.is_required(target) {
+            // The wait is boxed to keep the future of an ordinary request small.
+            return Box::pin(self.wait_until_known(target, sender, bytes, &work)).await.map(Some);
         }
-        // The wait is boxed to keep the future of an ordinary request small.
-        Box::pin(self.wait_until_known(target, sender, bytes, &work)).await.map(Some)
+        Ok(self.attribute(sender, bytes, work).await)
+    }
+
+    /// Whether rules need the first list of pods, and no watch is working that could deliver it.
+    ///
+    /// The gateway is then not ready, but can still get requests, since the Service learns that through the same API
+    /// server. It refuses them, so that a retry can reach a replica that knows the pods.
+    fn lacks_pod_list(&self) -> bool {
+        !self.pods.is_watched() && self.pods.must_wait_for_list()
     }
 
     /// Repeats `work` until the rules need not wait for any pod, namespace or node. Refuses the request if that takes
@@ -78,7 +88,8 @@ impl Attributor {
         let since = Instant::now();
         let is_required = true;
         let (mut result, mut finder) = PodFinder::run(pods, sender, None, is_required, work);
-        if !self.must_wait_for_api(target, sender, &mut finder) {
+        let must_wait = self.ask_for_missing(target, sender, &mut finder);
+        if !must_wait {
             // The request still gets the ordinary short wait for a starting pod.
             if finder.may_find_more() {
                 return Ok(self.wait_for_starting_pod(sender, bytes, result, finder, work).await);
@@ -92,7 +103,8 @@ impl Attributor {
             // Only one result is in memory at a time.
             drop((finder, result));
             (result, finder) = PodFinder::run(pods, sender, Some(since), is_required, work);
-            if !self.must_wait_for_api(target, sender, &mut finder) {
+            let must_wait = self.ask_for_missing(target, sender, &mut finder);
+            if !must_wait {
                 finder.counts.wait = Some(outcome_of_wait(&finder));
                 return Ok((result, finder.counts));
             }
@@ -100,9 +112,9 @@ impl Attributor {
         Err(unknown_pod())
     }
 
-    /// Whether a rule lacks a pod, a namespace or a node that the API may still report. It takes the unknown pods out
-    /// of `finder`, and asks the index for them.
-    fn must_wait_for_api(&self, target: MetadataTarget, sender: Sender, finder: &mut PodFinder<'_>) -> bool {
+    /// Takes the unknown pods out of `finder`, and asks the index for them. Returns whether the request must wait,
+    /// because a rule lacks a pod, a namespace or a node that the API may still report.
+    fn ask_for_missing(&self, target: MetadataTarget, sender: Sender, finder: &mut PodFinder<'_>) -> bool {
         let pods = &self.pods;
         let unknown = std::mem::take(&mut finder.unknown);
         let mut lacks_pod = false;
@@ -113,7 +125,7 @@ impl Attributor {
             }
         }
         let lacks_object = finder.found.iter().flatten().any(|pod| pods.must_wait_for_objects(target, Some(pod)));
-        let lacks_list = !pods.is_watched() && pods.must_wait_for_list();
+        let lacks_list = self.lacks_pod_list();
         lacks_pod || lacks_object || lacks_list
     }
 
@@ -158,6 +170,7 @@ impl Attributor {
             return (result, finder.counts);
         };
 
+        // The flag only makes the finder collect pods for `ask_for_missing`, which a required pod has passed by now.
         let is_required = false;
         let mut changes = pods.changes();
         loop {
@@ -170,7 +183,8 @@ impl Attributor {
             sleep_until(until.min(now + RETRY_INTERVAL)).await;
         }
 
-        // A new pod may soon report a contested address, and its first request must be allowed to wait again.
+        // `end_wait` lets the address wait again. A contested address was a pod's until a moment ago, so a new pod may
+        // soon report it, and that pod's first request must be allowed to wait.
         if finder.is_complete() || finder.is_contested() {
             pods.end_wait(sender.address);
         }
