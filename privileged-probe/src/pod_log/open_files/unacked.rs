@@ -1,18 +1,23 @@
 //! Advances positions when the gateway has synced their bytes.
 //!
-//! One stream may be announced several times, for example after a line without a newline was sent. The gateway can keep
-//! bytes of an earlier announcement while it releases those of a later one, so a position follows the oldest
-//! announcement that is not settled. The work per acknowledgement does not depend on the number of files.
+//! A *stream* is the content of one log file, and its *position* is the stored offset from which a restart reads it. An
+//! *announcement* is the part between an [`ipc::Opened`] and its [`ipc::Closed`], and has a number of its own. Bytes
+//! are *durable* once the gateway has acknowledged that they are synced. An announcement is *done* when it is closed
+//! and all its bytes are durable.
 //!
-//! A stream is the content of one log file, and its position is the stored offset from which a restart reads it. An
-//! announcement is the part between an [`ipc::Opened`] and its [`ipc::Closed`], and has a number of its own.
+//! One stream may be announced several times, for example after a line without a newline was sent. The gateway may
+//! acknowledge a later announcement before an earlier one, so a position follows the oldest one that is not done. The
+//! work per acknowledgement does not depend on the number of files.
 
 use crate::pod_log::identity::Id;
 use crate::pod_log::positions::{FilePosition, Positions};
 use std::collections::{HashMap, VecDeque};
 
-/// The ID and generation of a stream.
+/// The ID and generation by which the gateway knows a stream. They stay the same when its position is moved.
 type StreamName = (Id, u32);
+
+/// Where [`Positions`] stores a position. A position moves to another key, for example when its file gets new content.
+type PositionKey = Id;
 
 /// An announcement that is open, has bytes that are not durable, or follows such an announcement.
 struct Announcement {
@@ -20,13 +25,13 @@ struct Announcement {
     sent_offset: u64,
     durable_offset: u64,
     is_closed: bool,
+    /// Whether the file was read to its end and will not grow.
     is_ended: bool,
 }
 
 /// The announcements of one stream, oldest first.
 struct Chain {
-    /// The key of the stream's position.
-    key: Id,
+    key: PositionKey,
     numbers: VecDeque<u32>,
 }
 
@@ -54,7 +59,7 @@ impl Unacked {
     }
 
     /// Records that the position under `key` was announced as file `number`.
-    pub(super) fn opened(&mut self, number: u32, key: Id, position: &FilePosition) {
+    pub(super) fn opened(&mut self, number: u32, key: PositionKey, position: &FilePosition) {
         let stream = name_of(position);
         let at = position.sent_end;
         let new = Announcement { stream, sent_offset: at, durable_offset: at, is_closed: false, is_ended: false };
@@ -65,7 +70,7 @@ impl Unacked {
     }
 
     /// Records that a position is now stored under `key`.
-    pub(super) fn moved(&mut self, position: &FilePosition, key: Id) {
+    pub(super) fn moved(&mut self, position: &FilePosition, key: PositionKey) {
         self.chains.entry(name_of(position)).and_modify(|chain| chain.key = key);
     }
 
@@ -81,7 +86,7 @@ impl Unacked {
         announcement.is_closed = true;
         announcement.is_ended = is_ended;
         let stream = announcement.stream;
-        self.settle(stream, positions);
+        self.advance_position(stream, positions);
     }
 
     pub(super) fn durable(&mut self, number: u32, end: u64, positions: &mut Positions) {
@@ -90,11 +95,11 @@ impl Unacked {
         self.bytes -= end - announcement.durable_offset;
         announcement.durable_offset = end;
         let stream = announcement.stream;
-        self.settle(stream, positions);
+        self.advance_position(stream, positions);
     }
 
     /// Advances a stream's position to its first byte that is not durable, and forgets the announcements before it.
-    fn settle(&mut self, stream: StreamName, positions: &mut Positions) {
+    fn advance_position(&mut self, stream: StreamName, positions: &mut Positions) {
         let Some(chain) = self.chains.get_mut(&stream) else { return };
         while let Some(&number) = chain.numbers.front()
             && let Some(oldest) = self.announcements.get(&number)
