@@ -1,19 +1,15 @@
-//! Sends a sampler's messages to the other nodes, each with the kept traces that the node lacks.
+//! Sends a sampler's messages to its *peers*: the other members of the cluster, collectors and edges. [`Node`] is this
+//! sampler's own state.
 //!
-//! A member usually gets only this member's own decisions. After a change of the view it gets all that are remembered,
-//! because the member that has made them may be gone. A collector or an edge gets them only if its logs follow them.
+//! The *journal* lists the decisions to keep traces. Each peer has a position in it, and a message carries the
+//! decisions from there on. A collector or an edge gets them only if it has *followers*, which are destinations for the
+//! logs of the kept traces.
 //!
-//! Invariant: one message at a time is on its way to a node, and what it carried is sent again unless it is confirmed.
+//! Members and collectors hear from every member, so they usually get only this member's own decisions. When the set
+//! of members changes, one may be gone before it has sent all of its own. So these peers are *rewound*: their position
+//! moves back, and the decisions of other members are *relayed* to them too.
 //!
-//! The *view* identifies the set of members that take part. A node's *incarnation* is a number that changes when it
-//! restarts, and is 0 while unknown. To *relay* is to send other members' decisions. A sampler that stops sends *last*
-//! messages.
-//!
-//! The *journal* lists the decisions to keep traces, and each node has a position in it. To *rewind* a node is to move
-//! that position back, so that the decisions from there on are relayed to it.
-//!
-//! A *round* is the usual interval between messages to a member. A *follower* is a destination that gets the logs of
-//! the kept traces. In the code, `node` is this sampler's own state, and `peer` is the node that gets a message.
+//! Invariant: one message at a time is on its way to a peer, and what it carried is sent again unless it is confirmed.
 
 use super::kept::Kept;
 use bytes::Bytes;
@@ -28,7 +24,7 @@ use store::sampling::{ExchangeError, JournalPosition, Peer, Peers};
 use tokio::time::Timeout;
 
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(5);
-/// A node that is no member gets a message in one of this many rounds, and less often if nothing follows the traces.
+/// A peer that is no member gets a message in one of this many rounds, and less often if nothing follows the traces.
 const ROUNDS_OF_FOLLOWERS: u64 = 3;
 const ROUNDS_OF_OTHERS: u64 = 30;
 
@@ -43,7 +39,7 @@ pub(super) struct Exchanged {
 
 #[derive(Default)]
 struct Progress {
-    /// The incarnation of the node when it last responded.
+    /// A number from the peer's latest response, which changes when it restarts. It is 0 before the first response.
     incarnation: u64,
     /// How far it has the journal. While this is `None`, its messages carry no decisions.
     position: Option<JournalPosition>,
@@ -53,17 +49,22 @@ struct Progress {
     next_ms: u64,
     is_in_flight: bool,
     has_failed: bool,
-    /// Whether it needs no further last message.
+    /// Whether it needs no further *last* message, which a sampler sends when it stops.
     has_last: bool,
 }
 
 pub(super) struct Feed {
     destination: String,
+    /// The length of a *round*, the usual interval between messages to a member.
     round_ms: u64,
+    /// How long a decision is remembered. A peer that may lack any decision is rewound by this time.
     late_ms: u64,
+    /// The age at which an undecided span is kept, which is at most half of `late_ms`. A peer that can lack only the
+    /// latest decisions is rewound by this time.
     give_up_ms: u64,
+    /// Identifies the set of members that take part.
     view: u64,
-    nodes: BTreeMap<Peer, Progress>,
+    peers: BTreeMap<Peer, Progress>,
     pub(super) in_flight: FuturesUnordered<LocalBoxFuture<'static, Exchanged>>,
     pub(super) sent_bytes: u64,
 }
@@ -71,7 +72,7 @@ pub(super) struct Feed {
 /// The part of the journal that one message carries.
 struct Excerpt {
     chunks: Vec<Chunk>,
-    /// The position after the chunks. It is `None` if the node gets no decisions for now.
+    /// The position after the chunks. It is `None` if the peer gets no decisions for now.
     reached: Option<JournalPosition>,
 }
 
@@ -79,7 +80,7 @@ fn member_name(peer: &Peer) -> Option<&str> {
     if let Peer::Member(name) = peer { Some(name.as_str()) } else { None }
 }
 
-/// Returns the message for a node, without its destination and its kept traces.
+/// Returns the message for a peer, without its destination and its kept traces.
 fn message_for(peer: &Peer, node: &mut Node, has_all_kept: bool, is_last: bool, now_ms: u64) -> Message {
     let member = member_name(peer);
     let mut message = node.message(member.unwrap_or_default(), has_all_kept, now_ms);
@@ -93,7 +94,7 @@ fn message_for(peer: &Peer, node: &mut Node, has_all_kept: bool, is_last: bool, 
     message
 }
 
-/// Returns the time between the messages to a node for which no decisions wait.
+/// Returns the time between the messages to a peer for which no decisions wait.
 fn interval_ms(peer: &Peer, node: &Node, round_ms: u64, now_ms: u64) -> u64 {
     if matches!(peer, Peer::Member(_)) { node.round_ms(now_ms) } else { ROUNDS_OF_FOLLOWERS * round_ms }
 }
@@ -167,14 +168,15 @@ impl Progress {
         self.relays_before = kept.journal.end();
     }
 
-    /// Reads the next decisions for a node. None from before `since_ms` is relayed.
+    /// Reads the next decisions for a peer. None from before `since_ms` is relayed.
     fn next_excerpt(&self, peer: &Peer, kept: &Kept, is_last: bool, since_ms: u64) -> Excerpt {
-        // After a failure, a node gets no decisions until it responds again, except in a last message.
+        // After a failure, a peer gets no decisions until it responds again, except in a last message.
         let start = if self.has_failed && !is_last { None } else { self.position };
         let Some(mut position) = start else { return Excerpt { chunks: Vec::new(), reached: None } };
 
+        // An edge is connected to only one member, which must therefore send it the decisions of all.
         let relays = matches!(peer, Peer::Edge(_)) || position < self.relays_before;
-        // After an error the position stays, and the node gets no verdict.
+        // After an error the position stays, and the message does not claim to have all kept traces.
         let mut chunks = kept.journal.read(&mut position).unwrap_or_default();
         chunks.retain(|chunk| !chunk.groups.is_empty() && (chunk.is_own || (relays && chunk.decided_ms >= since_ms)));
         Excerpt { chunks, reached: Some(position) }
@@ -189,30 +191,30 @@ impl Feed {
             late_ms: rules.late_ms,
             give_up_ms: rules.give_up_ms(),
             view: 0,
-            nodes: BTreeMap::new(),
+            peers: BTreeMap::new(),
             in_flight: FuturesUnordered::new(),
             sent_bytes: 0,
         }
     }
 
     pub(super) fn set_nodes(&mut self, listed: Vec<Peer>) {
-        let mut known = std::mem::take(&mut self.nodes);
+        let mut known = std::mem::take(&mut self.peers);
         for peer in listed {
             let progress = known.remove(&peer).unwrap_or_default();
-            self.nodes.insert(peer, progress);
+            self.peers.insert(peer, progress);
         }
         // A member that is cut off keeps its position, so that it gets the decisions of a long partition.
         for (peer, progress) in known {
             let is_known_member = matches!(peer, Peer::Member(_)) && progress.has_responded();
             if progress.is_in_flight || is_known_member {
-                self.nodes.insert(peer, progress);
+                self.peers.insert(peer, progress);
             }
         }
     }
 
     /// Forgets the members for which `is_known` is false.
     pub(super) fn forget(&mut self, is_known: impl Fn(&str) -> bool) {
-        self.nodes.retain(|peer, progress| match peer {
+        self.peers.retain(|peer, progress| match peer {
             Peer::Member(name) => progress.is_in_flight || is_known(name),
             _ => true,
         });
@@ -221,17 +223,17 @@ impl Feed {
     /// Notes a message from a member. One that has restarted gets its next message at once.
     pub(super) fn note_message(&mut self, name: &str, incarnation: u64) {
         if let Some(progress) =
-            self.nodes.get_mut(&Peer::Member(name.to_owned())).filter(|it| it.incarnation != incarnation)
+            self.peers.get_mut(&Peer::Member(name.to_owned())).filter(|it| it.incarnation != incarnation)
         {
             progress.next_ms = 0;
         }
     }
 
-    /// Sends the messages that are due. With `is_last`, the nodes get their last ones.
-    pub(super) fn send(&mut self, peers: &dyn Peers, node: &mut Node, kept: &Kept, is_last: bool, now_ms: u64) {
+    /// Sends the messages that are due. With `is_last`, the peers get their last ones.
+    pub(super) fn send(&mut self, transport: &dyn Peers, node: &mut Node, kept: &Kept, is_last: bool, now_ms: u64) {
         let has_view_changed = self.view != node.view();
         self.view = node.view();
-        for (peer, progress) in &mut self.nodes {
+        for (peer, progress) in &mut self.peers {
             let is_collector = matches!(peer, Peer::Collector(_));
             // A collector hears from every member, so it can only lack the last decisions of one that has gone.
             let since_ms = now_ms.saturating_sub(if is_collector { self.give_up_ms } else { self.late_ms });
@@ -257,7 +259,7 @@ impl Feed {
 
             let bytes = message.encode_to_vec();
             self.sent_bytes += bytes.len() as u64;
-            let response = tokio::time::timeout(EXCHANGE_TIMEOUT, peers.exchange(peer, bytes.into()));
+            let response = tokio::time::timeout(EXCHANGE_TIMEOUT, transport.exchange(peer, bytes.into()));
             let peer = peer.clone();
             let view = self.view;
             self.in_flight.push(Box::pin(async move {
@@ -269,7 +271,7 @@ impl Feed {
 
     /// Handles a result. `cursors` are the positions of the first undecided frames.
     pub(super) fn finish(&mut self, exchanged: Exchanged, node: &mut Node, kept: &Kept, cursors: &[u64], now_ms: u64) {
-        let Some(progress) = self.nodes.get_mut(&exchanged.peer) else { return };
+        let Some(progress) = self.peers.get_mut(&exchanged.peer) else { return };
         let was_failing = progress.has_failed;
         progress.end_exchange(&exchanged, kept);
 
@@ -289,17 +291,17 @@ impl Feed {
         }
     }
 
-    /// Moves a node's position past the decisions that it has confirmed, or rewinds it if the node has restarted.
+    /// Moves a peer's position past the decisions that it has confirmed, or rewinds it if the peer has restarted.
     fn update_position(&mut self, exchanged: &Exchanged, ack: &Ack, kept: &Kept, now_ms: u64) {
-        let Some(progress) = self.nodes.get_mut(&exchanged.peer) else { return };
+        let Some(progress) = self.peers.get_mut(&exchanged.peer) else { return };
         let is_new_incarnation = progress.incarnation != ack.incarnation;
         progress.incarnation = ack.incarnation;
         if is_new_incarnation && !exchanged.is_last {
-            // The node is new or has restarted, so it may lack any of the recent decisions.
+            // The peer is new or has restarted, so it may lack any of the recent decisions.
             progress.rewind(kept, now_ms.saturating_sub(self.late_ms));
             progress.next_ms = now_ms;
         } else if exchanged.view == self.view || matches!(exchanged.peer, Peer::Edge(_)) {
-            // A change of the view rewinds all nodes but edges, which the response to an older message must not undo.
+            // A change of the view rewinds all peers but edges, which the response to an older message must not undo.
             progress.position = exchanged.reached.or(progress.position);
         }
     }
@@ -308,8 +310,10 @@ impl Feed {
     pub(super) fn begin_stop(&mut self, listed: &[Peer], kept: &Kept, now_ms: u64) {
         self.in_flight.clear();
         self.set_nodes(listed.to_vec());
-        self.nodes.retain(|peer, it| listed.contains(peer) && (it.has_responded() || matches!(peer, Peer::Member(_))));
-        for (peer, progress) in &mut self.nodes {
+        // `set_nodes` also keeps some unlisted peers. Last messages go only to listed ones, and to a collector or an
+        // edge only if it has responded.
+        self.peers.retain(|peer, it| listed.contains(peer) && (it.has_responded() || matches!(peer, Peer::Member(_))));
+        for (peer, progress) in &mut self.peers {
             progress.is_in_flight = false;
             if matches!(peer, Peer::Member(_)) {
                 let is_reachable = progress.has_responded() && !progress.has_failed;
@@ -318,13 +322,13 @@ impl Feed {
         }
     }
 
-    /// Whether all nodes have had their last message.
+    /// Whether all peers have had their last message.
     pub(super) fn has_stopped(&self) -> bool {
-        self.nodes.values().all(|progress| progress.has_last)
+        self.peers.values().all(|progress| progress.has_last)
     }
 
     /// Returns the time at which the next message is due.
     pub(super) fn next_ms(&self) -> Option<u64> {
-        self.nodes.values().filter(|progress| !progress.is_in_flight).map(|progress| progress.next_ms).min()
+        self.peers.values().filter(|progress| !progress.is_in_flight).map(|progress| progress.next_ms).min()
     }
 }

@@ -4,15 +4,19 @@
 //! and their streams are joined in order. Invariant: every stream gets the same entries as from a single thread.
 //!
 //! A *part* is the range of frames to encode, and a *round* is one call, which encodes about [`PUSH_BYTES`] of it.
-//! [`PushBatch::surplus`] is the number of items that were read minus the records of their frames. So items are added
-//! to it as they are read, and a frame's records are subtracted when the frame ends.
+//! An [`EncodePosition`] says where the next round continues: `at` is the index of the frame, `place` the position in
+//! its OTLP request, and `lines` the position among its lines of files.
+//!
+//! The WAL counts each piece of a line as a record, but Loki gets whole lines. [`PushBatch::surplus`] tells the caller
+//! the difference, so that it knows how many items to expect. Each line adds 1, and a finished frame of lines subtracts
+//! its records, so a line of three pieces gives -2.
 
 use super::StreamRates;
 use crate::push::Push;
 use crate::transform::{EncodePosition, PUSH_BYTES, Part, PushBatch, RecipientFilter, SpecialStreams};
 use logs::chunk::join::LineAssembler;
 use logs::chunk::otlp::Requests;
-use logs::loki::{self, Encoder, LineAdded, Packing};
+use logs::loki::{Encoder, LineAdded, Packing, Part as StreamPart};
 use logs::record::Line;
 use std::cell::RefCell;
 use std::ops::Range;
@@ -80,6 +84,10 @@ fn split_into_sections(frames: &[Frame], range: Range<usize>, cores: usize) -> V
     sections
 }
 
+fn includes_stream(part: &Part, labels: &str) -> bool {
+    part.streams.as_ref().is_none_or(|only| only.contains(labels))
+}
+
 /// Packs the streams that the encoder holds into pushes. Their entries come from the frames `seqs`.
 ///
 /// Loki reports limits only for the last stream of a push. So the rates decide which streams go alone, how the others
@@ -93,12 +101,11 @@ fn finish_pushes(
     out: &mut PushBatch,
 ) {
     let SpecialStreams { tenant, deferred, is_isolated } = special;
+    // Two callbacks of `Packing` change the planner, and both must be `Fn`.
     let planner = RefCell::new(rates.round(tenant, telemetry::now(), now_ns()));
     let packing = Packing {
-        keep: &|labels: &str| {
-            !deferred.contains(labels) && part.streams.as_ref().is_none_or(|only| only.contains(labels))
-        },
-        alone: &|stream: loki::Part<'_>| {
+        keep: &|labels: &str| !deferred.contains(labels) && includes_stream(part, labels),
+        alone: &|stream: StreamPart<'_>| {
             planner.borrow_mut().is_alone(stream.labels(), stream.amount) || is_isolated(stream.labels())
         },
         arrange: &|streams| planner.borrow_mut().arrange(streams),
@@ -123,6 +130,21 @@ fn join<T>(thread: thread::ScopedJoinHandle<'_, T>) -> T {
     thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
+/// Saves the counts by which the identical entries of an unfinished frame get distinct times. The encoder may serve
+/// another tenant before it continues the frame.
+fn save_times(encoder: &mut Encoder, position: &mut EncodePosition) {
+    std::mem::swap(&mut encoder.times, &mut position.times);
+}
+
+/// Gives the encoder the counts that [`save_times`] has saved, or empty ones at the start of a frame.
+fn restore_times(encoder: &mut Encoder, position: &mut EncodePosition) {
+    if position.is_within_frame {
+        std::mem::swap(&mut encoder.times, &mut position.times);
+    } else {
+        encoder.times.clear();
+    }
+}
+
 impl RecipientFilter<'_> {
     /// Encodes the next round for Loki. A large request may span several rounds. Returns `None` after the last.
     pub(crate) fn loki(
@@ -133,7 +155,10 @@ impl RecipientFilter<'_> {
         position: &mut EncodePosition,
         special: SpecialStreams<'_>,
     ) -> Option<PushBatch> {
-        let first_seq = frames[..position.part.frames.end].get(position.at)?.seq;
+        if position.at >= position.part.frames.end {
+            return None;
+        }
+        let first_seq = frames[position.at].seq;
 
         let mut out = PushBatch::default();
         self.encode_sections(encoders, frames, position, &mut out);
@@ -196,6 +221,7 @@ impl RecipientFilter<'_> {
         sections: &[Range<usize>],
         mut assembler: LineAssembler,
     ) -> Vec<Option<EncodedSection>> {
+        // A section may take twice its share of a round, because the work after an unfinished one is discarded.
         let until_bytes = 2 * PUSH_BYTES / sections.len();
         let last = sections.len() - 1;
         thread::scope(|scope| {
@@ -243,13 +269,7 @@ impl RecipientFilter<'_> {
     ) {
         while position.at < position.part.frames.end && encoder.bytes() < until_bytes {
             let frame = &frames[position.at];
-            // `times` counts the frame's identical entries, to give them distinct times. Between rounds it is kept in
-            // the position, because the encoder may serve another tenant before it continues the frame.
-            if position.is_within_frame {
-                std::mem::swap(&mut encoder.times, &mut position.times);
-            } else {
-                encoder.times.clear();
-            }
+            restore_times(encoder, position);
 
             let mut has_more = false;
             if !frame.is_done(self.id) {
@@ -257,7 +277,7 @@ impl RecipientFilter<'_> {
             }
             position.step(has_more);
             if has_more {
-                std::mem::swap(&mut encoder.times, &mut position.times);
+                save_times(encoder, position);
                 break;
             }
         }
