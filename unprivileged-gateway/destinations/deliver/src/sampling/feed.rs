@@ -49,6 +49,8 @@ struct Progress {
     next_ms: u64,
     is_in_flight: bool,
     has_failed: bool,
+    /// Whether the latest read of the journal for this peer has failed.
+    has_read_failed: bool,
     /// Whether it needs no further *last* message, which a sampler sends when it stops.
     has_last: bool,
 }
@@ -169,15 +171,23 @@ impl Progress {
     }
 
     /// Reads the next decisions for a peer. None from before `since_ms` is relayed.
-    fn next_excerpt(&self, peer: &Peer, kept: &Kept, is_last: bool, since_ms: u64) -> Excerpt {
+    ///
+    /// A failed read is repeated with the next regular message. Only the first failure in a row is logged.
+    fn next_excerpt(&mut self, peer: &Peer, kept: &Kept, is_last: bool, since_ms: u64) -> Excerpt {
         // After a failure, a peer gets no decisions until it responds again, except in a last message.
         let start = if self.has_failed && !is_last { None } else { self.position };
         let Some(mut position) = start else { return Excerpt { chunks: Vec::new(), reached: None } };
 
         // An edge is connected to only one member, which must therefore send it the decisions of all.
         let relays = matches!(peer, Peer::Edge(_)) || position < self.relays_before;
-        // After an error the position stays, and the message does not claim to have all kept traces.
-        let mut chunks = kept.journal.read(&mut position).unwrap_or_default();
+        let read = kept.journal.read(&mut position);
+        if let Err(error) = &read
+            && !self.has_read_failed
+        {
+            tracing::error!(%error, "cannot read the journal of tail sampling for another node, will retry");
+        }
+        self.has_read_failed = read.is_err();
+        let Ok(mut chunks) = read else { return Excerpt { chunks: Vec::new(), reached: None } };
         chunks.retain(|chunk| !chunk.groups.is_empty() && (chunk.is_own || (relays && chunk.decided_ms >= since_ms)));
         Excerpt { chunks, reached: Some(position) }
     }
