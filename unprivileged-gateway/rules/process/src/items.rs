@@ -1,7 +1,7 @@
 //! Iterates over the records of one resource.
 //!
-//! Log records and spans are children of their scope, and data points are children of a metric. If a resource, scope or
-//! data field occurs several times, the last one is used.
+//! Log records and spans are children of their scope, and data points are children of a metric. If a resource or scope
+//! occurs several times, the last one is used. [`count_overridden`] has the rule for the data of a metric.
 
 use crate::StageSignal;
 use crate::forms::{GroupContext, RecordView, point_attributes};
@@ -91,61 +91,84 @@ struct MovedPoint {
     point: Vec<u8>,
 }
 
-/// Returns the field number of a metric's type, and the index of the first field whose points a receiver will see.
-///
-/// The type is a oneof, so the last variant counts. It is merged with occurrences of that variant directly before it.
-/// A variant without points is ignored. The number is 0, which no field has, if the metric has no points.
-fn effective_variant(metric: &[u8]) -> (u32, usize) {
-    let mut chosen = 0;
-    let mut first_index = 0;
-    // Count the same fields that `edit` visits, so that the index is valid in `walk_points`.
-    let fields = Fields(metric).filter_map(|field| match field {
-        Ok((number @ 1..16, Value::Bytes(data))) => Some((number, data)),
+/// Whether this field of a metric is a *data field*: a gauge, a sum or another variant that holds points.
+fn is_data_field(number: u32) -> bool {
+    point_attributes(number).is_some()
+}
+
+/// Returns the number and the content of each data field of a metric.
+fn data_fields(metric: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
+    Fields(metric).filter_map(|field| match field {
+        Ok((number, Value::Bytes(data))) if is_data_field(number) => Some((number, data)),
         _ => None,
-    });
-    for (at, (number, data)) in fields.enumerate() {
-        if point_attributes(number).is_some()
-            && number != chosen
-            && all(data, metric_data::DATA_POINTS).next().is_some()
-        {
-            chosen = number;
-            first_index = at;
+    })
+}
+
+fn has_points(data: &[u8]) -> bool {
+    all(data, metric_data::DATA_POINTS).next().is_some()
+}
+
+/// Returns how many data fields at the start of a metric are overridden, so that a receiver will not see their points.
+///
+/// The data is a oneof, so the last variant counts. It is merged with occurrences of that variant directly before it.
+/// For example, the first two of "sum, gauge, sum, sum" are overridden. A field without points overrides nothing.
+fn count_overridden(metric: &[u8]) -> usize {
+    let mut variant = None;
+    let mut overridden = 0;
+    for (index, (number, data)) in data_fields(metric).enumerate() {
+        if variant != Some(number) && has_points(data) {
+            variant = Some(number);
+            overridden = index;
         }
     }
-    (chosen, first_index)
+    overridden
+}
+
+/// What the visitor has done to the effective points of a metric.
+#[derive(Default)]
+struct PointChanges {
+    outcomes: Outcomes,
+    moved: Vec<MovedPoint>,
+}
+
+impl PointChanges {
+    /// Notes the change of a point in the data field `number`, and returns the edit for that field.
+    fn note(&mut self, change: FieldEdit, number: u32, is_effective: bool) -> FieldEdit {
+        if let FieldEdit::Moved(name, point) = change {
+            if is_effective {
+                self.moved.push(MovedPoint { number, name, point });
+            }
+            return FieldEdit::Drop;
+        }
+        if is_effective {
+            self.outcomes.note(&change);
+        }
+        change
+    }
 }
 
 /// Calls the visitor for every data point of a metric. Only the effective points, which a receiver will see, decide
 /// whether the metric stays, and only they can move to a metric with another name.
 fn walk_points(metric: &[u8], shared: GroupContext<'_>, visit: Visitor<'_>) -> Result<FieldEdit, EditError> {
-    let (chosen, first_index) = effective_variant(metric);
-    let mut at = 0;
-    let mut outcomes = Outcomes::default();
-    let mut moved = Vec::new();
+    let overridden = count_overridden(metric);
+    let mut data_fields_seen = 0;
+    let mut changes = PointChanges::default();
 
     let new = edit(metric, |number, data| {
-        let is_effective = number == chosen && at >= first_index;
-        at += 1;
-        if point_attributes(number).is_none() {
+        if !is_data_field(number) {
             return Ok(FieldEdit::Keep);
         }
+        data_fields_seen += 1;
+        let is_effective = data_fields_seen > overridden;
         let edited = walk_children(data, metric_data::DATA_POINTS, &mut |point| {
             let item = RecordView { metric, data: number, is_effective, ..RecordView::new(shared, point) };
             let change = visit(&item)?;
-            if let FieldEdit::Moved(name, point) = change {
-                if is_effective {
-                    moved.push(MovedPoint { number, name, point });
-                }
-                return Ok(FieldEdit::Drop);
-            }
-            if is_effective {
-                outcomes.note(&change);
-            }
-            Ok(change)
+            Ok(changes.note(change, number, is_effective))
         })?;
         Ok(to_field_edit(edited))
     })?;
 
+    let PointChanges { outcomes, moved } = changes;
     if !moved.is_empty() {
         let remainder = if outcomes.any_kept { new } else { None };
         return renamed(metric, remainder, moved);
@@ -163,20 +186,31 @@ fn renamed(metric: &[u8], remainder: Option<Vec<u8>>, mut moved: Vec<MovedPoint>
     moved.sort_by(|a, b| (a.number, &a.name).cmp(&(b.number, &b.name)));
     for same in moved.chunk_by(|a, b| a.number == b.number && a.name == b.name) {
         let [MovedPoint { number, name, .. }, ..] = same else { continue };
-        let data = all(metric, *number).last().unwrap_or_default();
-        let mut data = edit_each(data, metric_data::DATA_POINTS, |_| Ok(FieldEdit::Drop))?.unwrap_or_default();
+        let mut data = data_without_points(metric, *number)?;
         for MovedPoint { point, .. } in same {
             put_bytes(&mut data, metric_data::DATA_POINTS, point);
         }
 
-        let mut new_metric = Vec::with_capacity(metric.len());
-        put_bytes(&mut new_metric, metric::NAME, name.as_bytes());
-        let rest = edit(metric, |n, _| {
-            Ok(if n == metric::NAME || point_attributes(n).is_some() { FieldEdit::Drop } else { FieldEdit::Keep })
-        })?;
-        new_metric.extend_from_slice(&rest.unwrap_or_default());
+        let mut new_metric = metric_without_data(metric, name)?;
         put_bytes(&mut new_metric, *number, &data);
         put_bytes(&mut out, scope_metrics::METRICS, &new_metric);
     }
     Ok(FieldEdit::Fields(out))
+}
+
+/// Returns a copy of a metric with a new name and no data field.
+fn metric_without_data(metric: &[u8], name: &str) -> Result<Vec<u8>, EditError> {
+    let mut out = Vec::with_capacity(metric.len());
+    put_bytes(&mut out, metric::NAME, name.as_bytes());
+    let rest = edit(metric, |number, _| {
+        Ok(if number == metric::NAME || is_data_field(number) { FieldEdit::Drop } else { FieldEdit::Keep })
+    })?;
+    out.extend_from_slice(rest.as_deref().unwrap_or(metric));
+    Ok(out)
+}
+
+/// Returns what the data field `number` has besides its points, such as the temporality.
+fn data_without_points(metric: &[u8], number: u32) -> Result<Vec<u8>, EditError> {
+    let data = all(metric, number).last().unwrap_or_default();
+    Ok(edit_each(data, metric_data::DATA_POINTS, |_| Ok(FieldEdit::Drop))?.unwrap_or_default())
 }
