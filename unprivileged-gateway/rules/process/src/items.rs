@@ -5,7 +5,7 @@
 
 use crate::StageSignal;
 use crate::forms::{GroupContext, RecordView, point_attributes};
-use model::edit::{EditError, FieldEdit, all, edit, edit_each};
+use model::edit::{EditError, FieldEdit, all, copy_without, edit};
 use model::proto::otlp::{metric, metric_data, resource_group, scope_group, scope_metrics};
 use model::wire::{Fields, Value, put_bytes};
 
@@ -209,8 +209,43 @@ fn metric_without_data(metric: &[u8], name: &str) -> Result<Vec<u8>, EditError> 
     Ok(out)
 }
 
-/// Returns what the data field `number` has besides its points, such as the temporality.
+/// Returns what the data field `number` has besides its points, such as the temporality. Its occurrences are merged.
 fn data_without_points(metric: &[u8], number: u32) -> Result<Vec<u8>, EditError> {
-    let data = all(metric, number).last().unwrap_or_default();
-    Ok(edit_each(data, metric_data::DATA_POINTS, |_| Ok(FieldEdit::Drop))?.unwrap_or_default())
+    let mut out = Vec::new();
+    for (variant, data) in data_fields(metric) {
+        if variant == number {
+            copy_without(data, &[metric_data::DATA_POINTS], &mut out)?;
+        } else if has_points(data) {
+            // Another variant overrides the occurrences before it.
+            out.clear();
+        }
+    }
+    Ok(out)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use opentelemetry_proto::tonic::metrics::v1::metric::Data;
+    use opentelemetry_proto::tonic::metrics::v1::{NumberDataPoint, ScopeMetrics, Sum};
+    use prost::Message;
+
+    #[test]
+    fn a_renamed_sum_keeps_the_temporality_of_any_of_its_occurrences() {
+        let points = Sum { data_points: vec![NumberDataPoint::default()], ..Sum::default() };
+        let settings = Sum { aggregation_temporality: 2, is_monotonic: true, ..Sum::default() };
+        let whole = Sum { data_points: points.data_points.clone(), ..settings.clone() };
+        let empty = Sum::default();
+
+        for occurrences in [[&points, &settings], [&settings, &points], [&whole, &empty]] {
+            let mut original = Vec::new();
+            for sum in occurrences {
+                put_bytes(&mut original, metric::SUM, &sum.encode_to_vec());
+            }
+            let moved = vec![MovedPoint { number: metric::SUM, name: "new".to_owned(), point: Vec::new() }];
+            let Ok(FieldEdit::Fields(fields)) = renamed(&original, None, moved) else { panic!("no new metric") };
+            let scope = ScopeMetrics::decode(fields.as_slice()).unwrap();
+            assert_eq!(scope.metrics[0].data, Some(Data::Sum(whole.clone())));
+        }
+    }
 }
