@@ -342,3 +342,38 @@ impl Feed {
         self.peers.values().filter(|progress| !progress.is_in_flight).map(|progress| progress.next_ms).min()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::Arc;
+    use store::sampling::Journal;
+    use wal::Disk;
+    use wal::simulated_disk::SimulatedDisk;
+
+    #[test]
+    fn a_failed_read_of_the_journal_reaches_no_position_and_is_repeated() {
+        let disk: Arc<dyn Disk> = Arc::new(SimulatedDisk::default());
+        let rules = Rules {
+            policies: Vec::new(),
+            wait_ms: 1_000,
+            patience_ms: 0,
+            late_ms: 60_000,
+            memory_bytes: 1 << 20,
+            fingerprint: 0,
+        };
+        let (mut kept, _) = Kept::restore(Journal::open(disk.clone()), &rules, 1_000_000);
+        kept.journal.append(&[Chunk { is_own: true, ..Chunk::default() }], 1_000_000).unwrap();
+        let file = disk.list().unwrap().remove(0);
+        let peer = Peer::Member("other".to_owned());
+        let mut progress = Progress { position: Some((0, 0)), ..Progress::default() };
+        let is_last = false;
+
+        // Any position before the journal's end would make the next message due at once.
+        disk.rename(&file, "away").unwrap();
+        assert_eq!(progress.next_excerpt(&peer, &kept, is_last, 0).reached, None);
+
+        disk.rename("away", &file).unwrap();
+        assert_eq!(progress.next_excerpt(&peer, &kept, is_last, 0).reached, Some(kept.journal.end()));
+    }
+}
