@@ -21,14 +21,14 @@ from pathlib import Path
 
 from cluster_loads import LOADS, Api, Load, chart_sections, expect_pods_found
 from stage import as_installed
-from testkit.checks import wait_for
+from testkit.checks import Failed, wait_for
 from testkit.net import free_address
 from testkit.process import output
 from testkit.programs import Gateway, Sink
 
 # These are the instructions per record. The first two are those of functions in the example `transcode_bench`.
 RECORDED = {"validate": 2893, "transcode": 6708, "installed": 26000}
-RECORDED |= {"pods": 97000, "pods-small": 222000, "pods-json": 101000, "pods-spans": 92000}
+RECORDED |= {"pods": 74000, "pods-small": 178000, "pods-json": 98000, "pods-spans": 70000}
 ALLOWED = 1.2
 # Valgrind runs one thread at a time. By default, a thread that polls can keep the others from running.
 CALLGRIND = "valgrind", "-q", "--tool=callgrind", "--fair-sched=yes"
@@ -40,8 +40,11 @@ FEW_RECORDS, MANY_RECORDS = 2_000, 102_000
 POD_RECORDS_MIN = 8_000
 WARM_UP_BATCH = 12
 # Under Callgrind, a burst of requests overloads delivery, and the work for the refused ones would be counted too.
-POD_SENDING_SECONDS = 40
+POD_RECORDS_PER_SECOND = 200
+POD_ATTEMPTS = 3
 SPAN_PODS = 6
+# The status is sampled every second, so its cost depends on the duration and not on the records.
+WITHOUT_STATUS = "--toggle-collect=admin::tick::{{closure}}", "--collect-atstart=yes"
 
 
 def total(profile: Path) -> int:
@@ -85,11 +88,11 @@ def count_gateway(bin_dir: Path, offered: int) -> tuple[int, int]:
 
 
 def count_pods(bin_dir: Path, load: Load) -> float:
-    """Counting begins after a small request from each pod has filled the caches."""
+    """Counting begins after a small request from each pod has filled the caches, including Valgrind's own."""
     if load.signal == "traces":
         load = replace(load, pods=SPAN_PODS)
     measured = max(POD_RECORDS_MIN, load.pods * load.batch)
-    pace = f"--rate {measured // POD_SENDING_SECONDS}"
+    pace = f"--rate {POD_RECORDS_PER_SECOND}"
 
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
@@ -100,7 +103,7 @@ def count_pods(bin_dir: Path, load: Load) -> float:
         sections = chart_sections(load, directory / "data", grpc, api, sink) | {"scrape": None}
         gateway = stack.enter_context(Gateway(bin_dir / "gateway", directory / "gateway", **sections))
         pipes, profile = f"--vgdb-prefix={directory}/vgdb", f"--callgrind-out-file={directory}/profile"
-        gateway.start(*CALLGRIND, "--instr-atstart=no", pipes, profile).wait_ready(300)
+        gateway.start(*CALLGRIND, *WITHOUT_STATUS, "--instr-atstart=no", pipes, profile).wait_ready(300)
         readers = "view/local", *(f"{kind}/sink" for kind in sections["send"])
 
         def send(load: Load, offered: int, earlier: int) -> int:
@@ -114,12 +117,19 @@ def count_pods(bin_dir: Path, load: Load) -> float:
             wait_for("the delivery and the view", is_done, 600, interval=2)
             return records
 
-        earlier = send(replace(load, batch=WARM_UP_BATCH), WARM_UP_BATCH * load.pods, 0)
         output("vgdb", pipes, "instrumentation", "on")
-        records = send(load, measured, earlier)
-        output("vgdb", pipes, "dump")
-        expect_pods_found(gateway, earlier // WARM_UP_BATCH + records // load.batch)
-        return total(directory / "profile.1") / records
+        accepted = send(replace(load, batch=WARM_UP_BATCH), WARM_UP_BATCH * load.pods, 0)
+        requests = accepted // WARM_UP_BATCH
+        for _ in range(POD_ATTEMPTS):
+            output("vgdb", pipes, "zero")
+            records = send(load, measured, accepted)
+            accepted += records
+            requests += records // load.batch
+            if records >= measured:
+                output("vgdb", pipes, "dump")
+                expect_pods_found(gateway, requests)
+                return total(directory / "profile.1") / records
+        raise Failed("the gateway lacked CPU time and refused requests in each attempt; stop other work and try again")
 
 
 def count(bin_dir: Path, name: str) -> float:
