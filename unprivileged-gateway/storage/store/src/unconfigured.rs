@@ -110,7 +110,7 @@ impl SignalLog {
                      dropped; configure it again, or remove it with `gateway wal forget`"
                 );
             }
-            // `counts` says what became of the records, and `extend` says how far the cursor moves.
+            // The step counts the records as dropped, and moves the cursor past them.
             let counts = Counts::of(Outcome::Dropped(NOT_CONFIGURED), items);
             let mut step = CursorStep { counts, ..Default::default() };
             step.extend(end.seq, items);

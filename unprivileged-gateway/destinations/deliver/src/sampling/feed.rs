@@ -74,7 +74,7 @@ pub(super) struct Feed {
 /// The part of the journal that one message carries.
 struct Excerpt {
     chunks: Vec<Chunk>,
-    /// The position after the chunks. It is `None` if the peer gets no decisions for now.
+    /// The position after the chunks. It is `None` if this message carries no part of the journal.
     reached: Option<JournalPosition>,
 }
 
