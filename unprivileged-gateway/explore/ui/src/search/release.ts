@@ -43,7 +43,7 @@ export function releaseButton(
     });
     const explanation =
       `This sends ${what} that the rules keep only on disk, such as debug lines, from all nodes to the backends. ` +
-      'Each record is sent once, and cannot be taken back.';
+      'This cannot be undone.';
     const dialog = h(
       'dialog',
       { 'aria-label': TITLE, onclose: () => dialog.remove() },
