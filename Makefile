@@ -16,7 +16,7 @@ test-slow:
 test-all:
 	@scripts/test-all.sh $(STEP)
 
-# Runs many seeds of the simulator of the data path, and its long scenarios. The default seeds take about 50 CPU-minutes.
+# Runs many seeds of the simulator of the data path, and its long scenarios.
 SEEDS ?= 0..5000
 SAMPLING_SEEDS ?= 0..500
 simulate:
@@ -28,7 +28,7 @@ simulate:
 real:
 	@scripts/real.sh $(SCENARIO) $(SCENE)
 
-# Tests one core with 200 edges through kills, bad links and outages, in about 5 minutes. ARGS=--help lists the options.
+# Tests one core with 200 edges through kills, bad links and outages. ARGS=--help lists the options.
 edges:
 	@scripts/edges.sh $(ARGS)
 

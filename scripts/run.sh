@@ -11,7 +11,7 @@ export CARGO_TARGET_DIR
 profile=${PROFILE:-quick}
 
 build() { # build PROGRAM...
-    say "building $* (the first build takes 10 to 20 CPU-minutes)"
+    say "building $* (the first build takes 10 to 20 CPU-minutes, or about 45 with PROFILE=release)"
     if [ "$profile" = quick ]; then
         build_programs quick "$@"
         echo "this build is only partly optimised; for high load or measurements, use: make run PROFILE=release"

@@ -39,7 +39,7 @@ provide_or_skip() {
 packages() {
     need systemd-analyze systemd "checking the units" && need /bin/kill procps "checking the units" || return 1
     python3 packaging/check.py "$BULKHEAD_BIN_DIR" || return 1
-    echo "SKIP images: the Dockerfile was checked but not built; \`make images\` builds it in about 15 minutes"
+    echo "SKIP images: the Dockerfile was checked but not built; \`make images\` builds it"
 }
 
 # Runs the tutorial and the recipes as written, and checks the command reference and the manual's index.

@@ -92,7 +92,7 @@ def count_pods(bin_dir: Path, load: Load) -> float:
     if load.signal == "traces":
         load = replace(load, pods=SPAN_PODS)
     measured = max(POD_RECORDS_MIN, load.pods * load.batch)
-    pace = f"--rate {POD_RECORDS_PER_SECOND}"
+    pace = f"--rate {POD_RECORDS_PER_SECOND} --duration {measured // POD_RECORDS_PER_SECOND + 500}"
 
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
@@ -107,7 +107,7 @@ def count_pods(bin_dir: Path, load: Load) -> float:
         readers = "view/local", *(f"{kind}/sink" for kind in sections["send"])
 
         def send(load: Load, offered: int, earlier: int) -> int:
-            flags = f"--endpoint grpc://{grpc} {load.flags} {pace} --duration 500 --timeout 500 --records {offered}"
+            flags = f"--endpoint grpc://{grpc} {load.flags} {pace} --timeout 500 --records {offered}"
             summary = json.loads(output(loadgen, "run", *flags.split(), "--first-sender", earlier))
             records = int(summary["acked"])
 
