@@ -17,8 +17,8 @@ SERVICES = ["checkout", "orders", "billing"]
 REPLICAS = ["bulkhead-0", "bulkhead-1", "bulkhead-2"]
 # Everything arrives within seconds, so a search that stays wrong need not wait for a slow cloud disk.
 SECONDS = 120
-# A single failed request is too little evidence for a cause.
-TRACES_FOR_CAUSE = 10
+# A single failed request is too little evidence for an incident.
+TRACES_FOR_INCIDENT = 10
 
 
 @dataclass
@@ -63,11 +63,11 @@ class Searcher:
         self.check_nodes(found["searched"]["nodes"])
         expect(found["profile"]["samples"] and found["profile"]["nodes"], f"the pod {pod} has no flame graph")
 
-    def find_cause(self) -> None:
+    def find_incident(self) -> None:
         found = self.get("services?scope=cluster")
         self.check_nodes(found["nodes"])
-        causes = [cause["text"] for cause in found["causes"]]
-        expect("checkout and orders fail because billing fails" in causes, f"the causes are {causes}")
+        incidents = [(incident["text"], incident["origin"]["name"]) for incident in found["causes"]]
+        expect(("checkout, orders and billing fail", "billing") in incidents, f"the incidents are {incidents}")
 
 
 def can_sample(release: Release) -> bool:
@@ -140,9 +140,9 @@ def search(trial: Trial) -> None:
         )
         first = fail_request(REPLICAS)
         find(first, SERVICES)
-        for _ in range(TRACES_FOR_CAUSE):
+        for _ in range(TRACES_FOR_INCIDENT):
             fail_request(REPLICAS)
-        wait_until_passes("the cause", searcher.find_cause, SECONDS)
+        wait_until_passes("the incident", searcher.find_incident, SECONDS)
         pause(trial, searcher)
 
         kill(release, replicas[REPLICAS[-1]])
