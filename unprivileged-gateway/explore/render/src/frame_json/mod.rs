@@ -6,17 +6,17 @@
 mod loki;
 mod otlp;
 mod records;
+mod series;
 
 use api::{Epoch, ExportedFrame};
 use bytes::Bytes;
 use frames::quarantine::ItemFormat;
 use frames::{frame_codec, quarantine};
-use metrics::series::Part;
 use model::attributes;
 use model::envelope::{self, FrameKind};
 use model::hex;
 use model::signal::Signal;
-use serde::{Serialize, Serializer};
+use serde::Serialize;
 use std::collections::BTreeMap;
 use wal::{Codec, Frame, FrameOrigin, PAYLOAD_BYTES_MAX};
 
@@ -141,21 +141,13 @@ pub enum Payload {
     /// An OTLP request, as OTLP/JSON.
     Otlp(otlp::Otlp),
     /// One scrape, or one request of remote write.
-    Series(#[serde(serialize_with = "write_series")] Bytes),
+    Series(#[serde(serialize_with = "series::write")] Bytes),
     Loki(loki::Push),
     /// Log records that come from no file, with their labels.
     Records(records::Records),
     Text(String),
     Frame(Box<Contents>),
     Base64(#[serde(serialize_with = "api::write_base64")] Bytes),
-}
-
-/// One series with its samples. NaN and infinite values are written as null.
-#[derive(Serialize)]
-struct SeriesLine<'a> {
-    labels: BTreeMap<&'a str, &'a str>,
-    /// Each sample is a time in Unix milliseconds and a value.
-    samples: Vec<(i64, f64)>,
 }
 
 impl Contents {
@@ -227,15 +219,6 @@ fn otlp(signal: Signal, bytes: &Bytes) -> Result<Payload, String> {
 fn series(bytes: &Bytes) -> Result<Payload, String> {
     metrics::series::parts(bytes).try_for_each(|part| part.map(drop)).map_err(|e| e.to_string())?;
     Ok(Payload::Series(bytes.clone()))
-}
-
-fn write_series<S: Serializer>(bytes: &Bytes, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.collect_seq(metrics::series::parts(bytes).flatten().filter_map(|part| match part {
-        Part::Series(series) => {
-            Some(SeriesLine { labels: series.labels.into_iter().collect(), samples: series.samples })
-        }
-        Part::Family(_) => None,
-    }))
 }
 
 /// Decodes the payload of a quarantined item according to its format, or falls back to base64.

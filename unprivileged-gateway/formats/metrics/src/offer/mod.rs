@@ -219,18 +219,7 @@ fn last_exemplar(series: &Series<'_>) -> Option<Box<Exemplar>> {
 /// Returns the classic series of a native histogram with custom buckets, which no format of a page has.
 fn classic_parts(histogram: &Histogram) -> Vec<(Role, f64)> {
     let mut counts = vec![0.0; histogram.custom_values.len() + 1];
-    let mut indexes = Vec::new();
-    let mut next = 0;
-    for span in &histogram.positive.spans {
-        let first = next + i64::from(span.offset);
-        next = first + i64::from(span.length);
-        indexes.extend((first..next).take(counts.len()));
-    }
-    let whole = histogram.positive.deltas.iter().scan(0.0, |count, delta| {
-        *count += *delta as f64;
-        Some(*count)
-    });
-    for (index, count) in indexes.into_iter().zip(whole.chain(histogram.positive.counts.iter().copied())) {
+    for (index, count) in histogram.positive.indexed() {
         if let Some(slot) = usize::try_from(index).ok().and_then(|index| counts.get_mut(index)) {
             *slot = count;
         }

@@ -106,6 +106,20 @@ impl Buckets {
         self.counts.clear();
     }
 
+    /// Yields the index and the count of each bucket.
+    pub fn indexed(&self) -> impl Iterator<Item = (i64, f64)> {
+        let runs = self.spans.iter().scan(0_i64, |end, span| {
+            let first = *end + i64::from(span.offset);
+            *end = first + i64::from(span.length);
+            Some(first..*end)
+        });
+        let whole_counts = self.deltas.iter().scan(0_i64, |count, delta| {
+            *count = count.wrapping_add(*delta);
+            Some(*count as f64)
+        });
+        runs.flatten().zip(whole_counts.chain(self.counts.iter().copied()))
+    }
+
     /// Merges groups of 2^`shift` adjacent buckets and drops empty ones. The spans must be valid
     /// ([`Histogram::check`]).
     fn regroup(&mut self, shift: u32) {

@@ -51,21 +51,11 @@ fn reading_of(histogram: &Histogram) -> Reading {
     let is_custom = histogram.schema == CUSTOM_BUCKETS;
     let mut buckets = vec![Bucket { side: FIXED, index: 0, count: histogram.zero_count.value() }];
     for (side, of_side) in [(NEGATIVE, &histogram.negative), (POSITIVE, &histogram.positive)] {
-        let mut whole = 0i64;
-        let whole_counts = of_side.deltas.iter().map(|delta| {
-            whole = whole.wrapping_add(*delta);
-            whole as f64
-        });
-        let mut counts = whole_counts.chain(of_side.counts.iter().copied());
-        let mut index = 0i32;
-        for span in &of_side.spans {
-            index = index.wrapping_add(span.offset);
-            for count in counts.by_ref().take(span.length as usize) {
-                // Prometheus numbers an exponential bucket by its upper bound, and OTLP by its lower one.
-                let own = if is_custom { (FIXED, index) } else { (side, index.wrapping_sub(1)) };
-                buckets.push(Bucket { side: own.0, index: own.1, count });
-                index = index.wrapping_add(1);
-            }
+        for (index, count) in of_side.indexed() {
+            let index = index as i32;
+            // Prometheus numbers an exponential bucket by its upper bound, and OTLP by its lower one.
+            let own = if is_custom { (FIXED, index) } else { (side, index.wrapping_sub(1)) };
+            buckets.push(Bucket { side: own.0, index: own.1, count });
         }
     }
     let scale = if is_custom { 0 } else { histogram.schema };
