@@ -94,7 +94,7 @@ impl<R: Request> Engine<R> {
     /// Whether the records of a source are known to cause this response. Only then does their search have a budget.
     pub(crate) fn is_known_cause(&self, source: u64, response: Response, now: Instant) -> bool {
         match response.kind {
-            ResponseKind::Invalid => true,
+            ResponseKind::Invalid(_) => true,
             ResponseKind::Failed(failed) => {
                 !failed.failure.is_transient() && self.precedents.contains(source, response.hash(), now)
             }

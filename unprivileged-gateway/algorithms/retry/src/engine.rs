@@ -430,7 +430,8 @@ impl<R: Request> Engine<R> {
             // together.
             Order::Any => entry.group.is_some_and(|id| self.backlog.groups[&id].out_of_credit_until().is_some()),
         };
-        let ordinary = if is_ordered && entry.group.is_none() { entry.request.queues() } else { &[] };
+        let keeps_place = entry.group.is_none_or(|id| self.backlog.groups[&id].may_have_repeats);
+        let ordinary = if is_ordered && keeps_place { entry.request.queues() } else { &[] };
         let group = if is_ordered { entry.group } else { None };
         ordinary.iter().copied().map(Queue::Ordinary).chain(group.map(Queue::Group))
     }

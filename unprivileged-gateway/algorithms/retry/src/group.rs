@@ -8,6 +8,10 @@
 //! restore it. A *single* is a request with one record. A failure has a *known reason* if its verdict is
 //! [`crate::Verdict::Invalid`]; it is then passed as `None` instead of a [`Failure`].
 //!
+//! Other records normally overtake a group. They wait for it while its refused records may be *repeats*, which were
+//! delivered before a crash. Otherwise a second crash would leave requests of which some series are stored and some are
+//! new, and the new samples would be given up with the repeats.
+//!
 //! Any other failure needs *proof*: enough *confirmed* failures, which are those with an accepted request since the
 //! previous one. A source's *budget* limits the requests that the search for its failing records adds.
 
@@ -81,6 +85,8 @@ pub(crate) struct IsolatedGroup {
     pub(crate) is_explained: bool,
     /// Whether one of its requests has been split into [`SAMPLES`], which is done only once.
     pub(crate) is_sampled: bool,
+    /// Whether the last failure may have been caused by repeats. The group is then neither overtaken nor paced.
+    pub(crate) may_have_repeats: bool,
     credit: f64,
     credit_at: Instant,
     pub(crate) pace: Option<Pace>,
@@ -114,6 +120,7 @@ impl IsolatedGroup {
             accepted_at: None,
             is_explained: false,
             is_sampled: false,
+            may_have_repeats: false,
             credit: CREDIT_MAX,
             credit_at: now,
             pace: None,
@@ -133,7 +140,7 @@ impl IsolatedGroup {
 
     /// Returns when the group can pay for another failure, or `None` if it can now.
     pub(crate) fn out_of_credit_until(&self) -> Option<Instant> {
-        if self.credit >= 1.0 {
+        if self.credit >= 1.0 || self.may_have_repeats {
             return None;
         }
         // The target is slightly above 1, so that rounding cannot leave the credit just short.

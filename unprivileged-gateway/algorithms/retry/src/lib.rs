@@ -154,6 +154,8 @@ pub struct Invalid {
     pub cause: Cause,
     /// Whether the destination has stored the valid records.
     pub is_rest_stored: bool,
+    /// Whether the request may have been delivered before a crash, so that the destination refuses what it has.
+    pub may_be_repeat: bool,
 }
 
 /// What the destination objects to.

@@ -234,7 +234,7 @@ impl<R: Request> Engine<R> {
             self.health.works(now);
         }
 
-        let response = Response { kind: ResponseKind::Invalid, attempt };
+        let response = Response { kind: ResponseKind::Invalid(why), attempt };
         if attempt.is_withdrawn {
             return self.put_back(key, entry, response);
         }

@@ -1,6 +1,6 @@
 //! Describes a response together with the attempt that got it.
 
-use crate::{Failed, Failure};
+use crate::{Failed, Failure, Invalid};
 use std::time::Duration;
 
 /// The circumstances in which an entry, or one record of it, was sent and got its response.
@@ -29,19 +29,23 @@ pub(crate) struct Response {
 #[derive(Clone, Copy)]
 pub(crate) enum ResponseKind {
     /// See [`crate::Verdict::Invalid`].
-    Invalid,
+    Invalid(Invalid),
     Failed(Failed),
 }
 
 impl Response {
     /// Whether the destination itself calls some records invalid, so that no proof is needed.
     pub(crate) fn blames_records(self) -> bool {
-        matches!(self.kind, ResponseKind::Invalid)
+        matches!(self.kind, ResponseKind::Invalid(_))
+    }
+
+    pub(crate) fn may_refuse_repeat(self) -> bool {
+        matches!(self.kind, ResponseKind::Invalid(Invalid { may_be_repeat: true, .. }))
     }
 
     pub(crate) fn failure(self) -> Option<Failure> {
         match self.kind {
-            ResponseKind::Invalid => None,
+            ResponseKind::Invalid(_) => None,
             ResponseKind::Failed(failed) => Some(failed.failure),
         }
     }
@@ -52,7 +56,7 @@ impl Response {
 
     pub(crate) fn hash(self) -> u64 {
         match self.kind {
-            ResponseKind::Invalid => 0,
+            ResponseKind::Invalid(_) => 0,
             ResponseKind::Failed(failed) => failed.response,
         }
     }

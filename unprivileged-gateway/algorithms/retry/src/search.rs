@@ -91,7 +91,7 @@ impl<R: Request> Engine<R> {
             }
             Step::GiveUp => {
                 self.end_search(&entry, records, response, now);
-                self.suspect_series(&mut entry, records, now);
+                self.suspect_series(&mut entry, records, response, now);
                 Some((entry.request, Fate::Unconfirmed))
             }
         }
@@ -160,12 +160,13 @@ impl<R: Request> Engine<R> {
     }
 
     /// Keeps the series of a request apart from now on, so that the search continues with their next samples.
-    fn suspect_series(&mut self, entry: &mut Entry<R>, records: &[Record], now: Instant) {
+    fn suspect_series(&mut self, entry: &mut Entry<R>, records: &[Record], response: Response, now: Instant) {
         if self.options.order != Order::Strict {
             return;
         }
         let Some(first) = records.first() else { return };
         let group = self.backlog.isolate(entry, GroupId::Streams(first.source), now);
+        group.may_have_repeats = response.may_refuse_repeat();
         if group.has_room_for_streams() {
             for record in records {
                 let state = group.streams.entry(record.stream).or_insert(SeriesState::Suspected);
@@ -183,6 +184,7 @@ impl<R: Request> Engine<R> {
         group.failures.add(self.health.serials);
         group.is_explained |= self.health.noise.explains(group.failures.confirmed);
         group.failed(response.failure(), entry.is_single(), response.attempt.took, now);
+        group.may_have_repeats = self.options.order == Order::Strict && response.may_refuse_repeat();
         // The change of extent makes each record count once, however often it fails.
         if entry.extent == Extent::Single {
             entry.extent = Extent::FailedAlone;

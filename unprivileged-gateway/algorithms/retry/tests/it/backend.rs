@@ -31,14 +31,14 @@ impl Response {
     }
 
     /// Interprets the response with the real status table.
-    pub(crate) fn verdict(&self, request: &Request) -> Verdict<Request> {
+    pub(crate) fn verdict(&self, request: &Request, may_be_repeat: bool) -> Verdict<Request> {
         if let Some((again, rate)) = &self.throttled {
             let throttle = Throttle { bytes_per_s: Some(*rate as u64), retry_after: None };
             let is_any_stored = again.items.len() < request.items.len();
             return Verdict::PartlyStored { is_any_stored, again: vec![(again.clone(), Some(throttle))] };
         }
         if self.gives_reason() {
-            return Verdict::Invalid(Invalid::default());
+            return Verdict::Invalid(Invalid { may_be_repeat, ..Invalid::default() });
         }
 
         let mut hasher = DefaultHasher::new();

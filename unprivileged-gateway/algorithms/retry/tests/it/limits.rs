@@ -10,7 +10,8 @@ const INTERVAL: Duration = Duration::from_secs(30);
 const LATENCY: Duration = Duration::from_millis(10);
 const HOUR: u32 = 120;
 const NINE_MINUTES: u32 = 18;
-const LIMIT: Verdict<Request> = Verdict::Invalid(Invalid { cause: Cause::Content, is_rest_stored: true });
+const LIMIT: Verdict<Request> =
+    Verdict::Invalid(Invalid { cause: Cause::Content, is_rest_stored: true, may_be_repeat: false });
 
 fn failed(failure: Failure, is_general: bool) -> Verdict<Request> {
     Verdict::Failed(Failed { failure, retry_after: None, response: 1, is_general })
@@ -176,7 +177,7 @@ fn a_few_bad_series_cost_no_valid_sample_at_a_backend_that_stores_all_or_nothing
 #[test]
 #[ignore = "slow"]
 fn samples_that_are_too_old_are_separated_by_their_time() {
-    let refusal = Verdict::Invalid(Invalid { cause: Cause::Time, is_rest_stored: false });
+    let refusal = Verdict::Invalid(Invalid { cause: Cause::Time, ..Invalid::default() });
     let outcome = Case { is_refused: every_fifth, refusal, stores_rest: false, scrapes: HOUR }.run();
     assert_eq!((outcome.missing, outcome.unconfirmed), (0, 0));
     assert!(outcome.requests <= 2 * outcome.pushed + 5 && outcome.delay < INTERVAL / 10, "{outcome:?}");

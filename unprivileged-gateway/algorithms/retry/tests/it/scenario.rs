@@ -59,6 +59,8 @@ pub(crate) struct Scenario {
     pub(crate) faults: Vec<(Duration, Fault)>,
     /// The times at which the engine is replaced, and whether that is a crash rather than a reload.
     pub(crate) restarts: Vec<(Duration, bool)>,
+    /// A crash moves the cursor back by this many requests, because the cursor is not synced after each response.
+    pub(crate) cursor_lag: usize,
     /// At this time an operator's rule drops the oldest half of the backlog.
     pub(crate) drop_at: Option<Duration>,
     pub(crate) window_bytes: usize,
@@ -88,6 +90,7 @@ impl Scenario {
             bad_source_only: Default::default(),
             faults: vec![(Duration::from_secs(30), Fault::None)],
             restarts: Vec::new(),
+            cursor_lag: 0,
             drop_at: None,
             window_bytes: 1 << 20,
             latency: Duration::from_millis(2),
@@ -150,6 +153,7 @@ impl Scenario {
             },
             faults,
             restarts,
+            cursor_lag: 0,
             drop_at: (rng.u8(..8) == 0).then(|| time(rng)),
             window_bytes: [60_000, 1 << 20][rng.usize(..2)],
             latency: Duration::from_micros(rng.u64(200..20_000)),

@@ -118,3 +118,42 @@ fn a_series_that_is_known_to_fail_needs_no_new_search() {
     let run = run(Scenario { poison: Poison::OneSeries, ..healthy });
     assert!(run.rejected >= 100 && run.requests < 8 * run.rejected as u64, "{run:?}");
 }
+
+/// Prometheus refuses a whole request if it has a later sample of one of its series. The further crashes come while the
+/// refused repeats of the first one are searched.
+fn assert_no_sample_is_missing_after_crashes(seed: u64) {
+    let rng = &mut fastrand::Rng::with_seed(seed);
+    let mut at = seconds(3);
+    let mut restarts = Vec::new();
+    for _ in 0..4 {
+        at += Duration::from_millis(rng.u64(100..1_000));
+        restarts.push((at, true));
+    }
+    let run = run(Scenario {
+        seed,
+        sources: rng.u64(1..4),
+        records: (rng.usize(5..100), rng.usize(5..100)),
+        faults: vec![(at + seconds(2), Fault::None)],
+        restarts,
+        cursor_lag: rng.usize(1..10),
+        latency: Duration::from_millis(rng.u64(1..40)),
+        ..Scenario::healthy(Protocol::RemoteWrite)
+    });
+    assert_eq!(run.missing, 0, "seed {seed}: {run:?}");
+}
+
+/// These seeds lose samples if other series may overtake those with refused repeats.
+#[test]
+fn refused_repeats_take_no_new_sample_into_the_quarantine() {
+    for seed in [70, 377, 424] {
+        assert_no_sample_is_missing_after_crashes(seed);
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn no_series_of_crashes_takes_a_new_sample_into_the_quarantine() {
+    for seed in 0..300 {
+        assert_no_sample_is_missing_after_crashes(seed);
+    }
+}

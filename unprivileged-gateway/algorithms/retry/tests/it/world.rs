@@ -34,6 +34,8 @@ pub(crate) struct Run {
     pub(crate) stored: usize,
     pub(crate) rejected: usize,
     pub(crate) rejected_good: usize,
+    /// The number of good records that the backend lacks at the end.
+    pub(crate) missing: usize,
     pub(crate) pushed: u64,
     pub(crate) requests: u64,
     /// The requests until the first record was rejected.
@@ -56,6 +58,8 @@ pub(crate) struct World {
     cursor: usize,
     position: usize,
     floor: usize,
+    /// The number of requests that the WAL had when the engine was started.
+    frames_at_start: usize,
     engine: Engine<Request>,
     generation: u32,
     backend: Backend,
@@ -88,6 +92,7 @@ impl World {
             cursor: 0,
             position: 0,
             floor: 0,
+            frames_at_start: 0,
             engine: engine(&scenario, 0),
             generation: 0,
             backend: Backend::default(),
@@ -126,6 +131,7 @@ impl World {
             stored: self.backend.stored.len(),
             rejected: self.oracle.quarantined.len(),
             rejected_good: self.good_records(|id| self.oracle.quarantined.contains(id)),
+            missing: self.good_records(|id| !self.backend.stored.contains(id)),
             pushed: self.wal.len() as u64,
             requests: self.backend.requests,
             proof_requests: self.proof_requests,
@@ -168,7 +174,8 @@ impl World {
             Event::Responded(_, ticket, response) => {
                 let request = ticket.request().clone();
                 self.oracle.responded(&request, &response, at);
-                let settled = self.engine.respond(ticket, response.verdict(&request), self.start + at);
+                let verdict = response.verdict(&request, request.frame < self.frames_at_start);
+                let settled = self.engine.respond(ticket, verdict, self.start + at);
                 if self.is_traced {
                     let items: Vec<_> =
                         request.items.iter().map(|item| (item.id, item.source, item.is_poison)).collect();
@@ -181,11 +188,14 @@ impl World {
                 self.settle(settled, &Cause::Response(&response))?;
             }
             Event::Restart { is_crash } => {
-                if !is_crash {
+                if is_crash {
+                    self.cursor = self.cursor.saturating_sub(self.scenario.cursor_lag);
+                } else {
                     let settled = self.engine.withdraw_proven(self.start + at);
                     self.settle(settled, &Cause::Reload)?;
                 }
                 self.generation += 1;
+                self.frames_at_start = self.wal.len();
                 self.engine = engine(&self.scenario, self.generation);
                 self.oracle.restarted();
                 for (_, is_finished) in &mut self.wal[self.cursor..] {

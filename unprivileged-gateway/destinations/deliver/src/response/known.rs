@@ -80,12 +80,12 @@ const fn known(
 
 /// The backend stores the other records of the request.
 const fn skipped(reason: &'static str, cause: Cause) -> Effect {
-    Effect::Invalid(reason, Invalid { cause, is_rest_stored: true })
+    Effect::Invalid(reason, Invalid { cause, is_rest_stored: true, may_be_repeat: false })
 }
 
 /// The backend may have stored nothing of the request.
 const fn refused(reason: &'static str, cause: Cause) -> Effect {
-    Effect::Invalid(reason, Invalid { cause, is_rest_stored: false })
+    Effect::Invalid(reason, Invalid { cause, is_rest_stored: false, may_be_repeat: false })
 }
 
 const BAD_REQUEST: RangeInclusive<u16> = 400..=400;

@@ -157,6 +157,8 @@ pub(crate) struct DestinationLoop {
     window_timer: WindowTimer,
     batch_size: BatchSize,
     cpu_share: cpu_share::CpuShare,
+    /// The frames before this one existed when the loop began, so an earlier loop may have delivered them.
+    first_new_frame: u64,
     portions_made: u64,
     review_at: Instant,
 }
@@ -204,6 +206,7 @@ impl DestinationLoop {
             reports: Default::default(),
             idle_lines: IdleLineTimer::default(),
             window_timer: WindowTimer::default(),
+            first_new_frame: setup.log.end().0,
             portions_made: 0,
             review_at: telemetry::now() + REVIEW_EVERY,
             setup,

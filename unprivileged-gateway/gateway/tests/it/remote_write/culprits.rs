@@ -91,6 +91,40 @@ async fn a_rejection_is_recognised_by_its_text_whatever_the_status() {
     feeder.stop().await;
 }
 
+/// If one series got ahead of another, a further crash would mix their stored and new samples in one request.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_series_gets_ahead_of_the_others_while_repeats_are_refused() {
+    let sink = receiver(OrderingRules::Prometheus).await;
+    let plan = SeriesPlan { targets: 1, series: 100 };
+    let earlier_dir = tempfile::tempdir().expect("a temporary directory");
+    let earlier = SeriesSource::start(earlier_dir.path(), &url(&sink), 1);
+    earlier.feed_at_once(&plan, 10).await;
+    earlier.drained().await;
+    earlier.stop().await;
+
+    // This backlog begins before the samples that the receiver has, as it does after a crash.
+    sink.fault(Fault { status: Some(503), ..Fault::default() });
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let feeder = SeriesSource::start(dir.path(), &url(&sink), 1);
+    for round in 1..30 {
+        feeder.feed_at_once(&plan, round).await;
+    }
+    feeder.stop().await;
+
+    sink.fault(Fault { delay_ms: 2, ..Fault::default() });
+    let feeder = SeriesSource::start(dir.path(), &url(&sink), 1);
+    let missing_in = |round| missing(&sink, &plan, [(0, round)].into_iter());
+    eventually_async("the new samples arrive", TIMEOUT, || {
+        for round in 11..29 {
+            let has_next_begun = missing_in(round + 1) < u64::from(plan.series);
+            assert!(!has_next_begun || missing_in(round) == 0, "round {round} was overtaken");
+        }
+        missing_in(29) == 0
+    })
+    .await;
+    feeder.stop().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_series_that_is_always_rejected_costs_one_extra_request_per_scrape() {
