@@ -3,7 +3,7 @@
 //! Invariant: a part of a request keeps the request's position, whichever group it moves to. The records of a stream
 //! are therefore always in order.
 //!
-//! A source that fails or is throttled is *isolated*: its requests move to a group, so that they delay no others.
+//! A source that fails or is throttled is *isolated*: its requests move to a group, so that others can overtake them.
 //! Requests that share a *queue* are sent one after the other.
 
 use crate::entry::Entry;

@@ -8,12 +8,12 @@
 //! restore it. A *single* is a request with one record. A failure has a *known reason* if its verdict is
 //! [`crate::Verdict::Invalid`]; it is then passed as `None` instead of a [`Failure`].
 //!
+//! Any other failure needs *proof*: enough *confirmed* failures, which are those with an accepted request since the
+//! previous one. A source's *budget* limits the requests that the search for its failing records adds.
+//!
 //! Other records normally overtake a group. They wait for it while its refused records may be *repeats*, which were
 //! delivered before a crash. Otherwise a second crash would leave requests of which some series are stored and some are
 //! new, and the new samples would be given up with the repeats.
-//!
-//! Any other failure needs *proof*: enough *confirmed* failures, which are those with an accepted request since the
-//! previous one. A source's *budget* limits the requests that the search for its failing records adds.
 
 use crate::evidence::{Failures, Noise};
 use crate::health::{FIRST_PAUSE, LEARNT_BYTES_MIN, backoff, requested_pause};
@@ -85,7 +85,7 @@ pub(crate) struct IsolatedGroup {
     pub(crate) is_explained: bool,
     /// Whether one of its requests has been split into [`SAMPLES`], which is done only once.
     pub(crate) is_sampled: bool,
-    /// Whether the last failure may have been caused by repeats. The group is then neither overtaken nor paced.
+    /// Whether its refused records may be repeats. It is then not overtaken, and does not wait for credit.
     pub(crate) may_have_repeats: bool,
     credit: f64,
     credit_at: Instant,

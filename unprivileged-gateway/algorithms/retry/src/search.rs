@@ -24,6 +24,8 @@ use std::time::Instant;
 
 /// A source's series are sampled after this many failures in a row: the request and both of its halves.
 const SAMPLE_AFTER: u32 = 3;
+/// A group with repeats is overtaken again once one of its requests has failed this often without a known reason.
+const OVERTAKE_AFTER: u32 = 4;
 
 impl<R: Request> Engine<R> {
     /// Makes an entry a suspect, and takes the next step towards its records that are at fault. The entry must not
@@ -184,7 +186,9 @@ impl<R: Request> Engine<R> {
         group.failures.add(self.health.serials);
         group.is_explained |= self.health.noise.explains(group.failures.confirmed);
         group.failed(response.failure(), entry.is_single(), response.attempt.took, now);
-        group.may_have_repeats = self.options.order == Order::Strict && response.may_refuse_repeat();
+        if response.blames_records() || entry.failures.count >= OVERTAKE_AFTER {
+            group.may_have_repeats = self.options.order == Order::Strict && response.may_refuse_repeat();
+        }
         // The change of extent makes each record count once, however often it fails.
         if entry.extent == Extent::Single {
             entry.extent = Extent::FailedAlone;

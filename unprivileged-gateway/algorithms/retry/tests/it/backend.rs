@@ -31,13 +31,14 @@ impl Response {
     }
 
     /// Interprets the response with the real status table.
-    pub(crate) fn verdict(&self, request: &Request, may_be_repeat: bool) -> Verdict<Request> {
+    pub(crate) fn verdict(&self, request: &Request, is_first_delivery: bool) -> Verdict<Request> {
         if let Some((again, rate)) = &self.throttled {
             let throttle = Throttle { bytes_per_s: Some(*rate as u64), retry_after: None };
             let is_any_stored = again.items.len() < request.items.len();
             return Verdict::PartlyStored { is_any_stored, again: vec![(again.clone(), Some(throttle))] };
         }
         if self.gives_reason() {
+            let may_be_repeat = !is_first_delivery && request.items.iter().all(|item| !item.is_poison);
             return Verdict::Invalid(Invalid { may_be_repeat, ..Invalid::default() });
         }
 

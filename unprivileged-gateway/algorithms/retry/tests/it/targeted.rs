@@ -121,7 +121,7 @@ fn a_series_that_is_known_to_fail_needs_no_new_search() {
 
 /// Prometheus refuses a whole request if it has a later sample of one of its series. The further crashes come while the
 /// refused repeats of the first one are searched.
-fn assert_no_sample_is_missing_after_crashes(seed: u64) {
+fn assert_no_sample_is_missing_after_crashes(seed: u64, fault: Fault) {
     let rng = &mut fastrand::Rng::with_seed(seed);
     let mut at = seconds(3);
     let mut restarts = Vec::new();
@@ -133,7 +133,7 @@ fn assert_no_sample_is_missing_after_crashes(seed: u64) {
         seed,
         sources: rng.u64(1..4),
         records: (rng.usize(5..100), rng.usize(5..100)),
-        faults: vec![(at + seconds(2), Fault::None)],
+        faults: vec![(at + seconds(2), fault)],
         restarts,
         cursor_lag: rng.usize(1..10),
         latency: Duration::from_millis(rng.u64(1..40)),
@@ -146,7 +146,7 @@ fn assert_no_sample_is_missing_after_crashes(seed: u64) {
 #[test]
 fn refused_repeats_take_no_new_sample_into_the_quarantine() {
     for seed in [70, 377, 424] {
-        assert_no_sample_is_missing_after_crashes(seed);
+        assert_no_sample_is_missing_after_crashes(seed, Fault::None);
     }
 }
 
@@ -154,6 +154,7 @@ fn refused_repeats_take_no_new_sample_into_the_quarantine() {
 #[ignore = "slow"]
 fn no_series_of_crashes_takes_a_new_sample_into_the_quarantine() {
     for seed in 0..300 {
-        assert_no_sample_is_missing_after_crashes(seed);
+        assert_no_sample_is_missing_after_crashes(seed, Fault::None);
+        assert_no_sample_is_missing_after_crashes(seed, Fault::Random(0.05, Status::Http(503)));
     }
 }

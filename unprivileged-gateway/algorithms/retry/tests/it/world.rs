@@ -174,7 +174,7 @@ impl World {
             Event::Responded(_, ticket, response) => {
                 let request = ticket.request().clone();
                 self.oracle.responded(&request, &response, at);
-                let verdict = response.verdict(&request, request.frame < self.frames_at_start);
+                let verdict = response.verdict(&request, request.frame >= self.frames_at_start);
                 let settled = self.engine.respond(ticket, verdict, self.start + at);
                 if self.is_traced {
                     let items: Vec<_> =

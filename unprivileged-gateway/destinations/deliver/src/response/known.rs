@@ -88,6 +88,11 @@ const fn refused(reason: &'static str, cause: Cause) -> Effect {
     Effect::Invalid(reason, Invalid { cause, is_rest_stored: false, may_be_repeat: false })
 }
 
+/// Like [`refused`], for samples that are older than those which the backend has.
+const fn late(reason: &'static str, cause: Cause) -> Effect {
+    Effect::Invalid(reason, Invalid { cause, is_rest_stored: false, may_be_repeat: true })
+}
+
 const BAD_REQUEST: RangeInclusive<u16> = 400..=400;
 const SERIES_LIMIT: Effect = skipped("series_limit", Cause::Content);
 const SKIPPED: Effect = skipped("refused", Cause::Content);
@@ -159,15 +164,15 @@ pub(super) const KNOWN: &[Known] = {
         // Prometheus before 2.50 sends some of these with status 500.
         known(Prometheus, ERRORS, &["out of order exemplar", "duplicate exemplar", "label length for exemplar",
             "exemplar storage is disabled"], EXTRAS, ""),
-        known(Prometheus, ERRORS, &["out of order sample"], refused("out_of_order", Content), OUT_OF_ORDER_WINDOW),
-        known(Prometheus, ERRORS, &["too old sample"], refused("out_of_order", Time), OUT_OF_ORDER_WINDOW),
+        known(Prometheus, ERRORS, &["out of order sample"], late("out_of_order", Content), OUT_OF_ORDER_WINDOW),
+        known(Prometheus, ERRORS, &["too old sample"], late("out_of_order", Time), OUT_OF_ORDER_WINDOW),
         known(Prometheus, ERRORS, &["duplicate sample for timestamp"], refused("duplicate_timestamp", Content),
             "give each sender of this series a label of its own"),
         known(Prometheus, ERRORS, &["too far in the future"], refused("out_of_bounds", Time),
             "correct the sender's clock"),
         // With another status, or within a sentence, this phrase may be a proxy's or a server's own error.
-        known(Prometheus, BAD_REQUEST, &[": out of bounds"], refused("out_of_bounds", Time), OUT_OF_ORDER_WINDOW),
-        known(Prometheus, 409..=409, &[": out of bounds"], refused("out_of_bounds", Time), OUT_OF_ORDER_WINDOW),
+        known(Prometheus, BAD_REQUEST, &[": out of bounds"], late("out_of_bounds", Time), OUT_OF_ORDER_WINDOW),
+        known(Prometheus, 409..=409, &[": out of bounds"], late("out_of_bounds", Time), OUT_OF_ORDER_WINDOW),
         known(Prometheus, ERRORS, &["native histograms are disabled"], refused("native_histograms_disabled", Content),
             "enable them, or set the destination's `native_histograms: false`"),
         known(Prometheus, BAD_REQUEST, &[" for series {", " series: '"], REFUSED, ""),

@@ -162,8 +162,8 @@ impl DestinationLoop {
     /// Returns the verdict for the engine. Records that the response names or leaves in doubt get their remedies here.
     fn judge(&mut self, name: &TenantName, push: &Push, response: &Response, is_control: bool) -> Judgement {
         let Some(PartialResult { named, is_any_stored }) = self.partial_result(name, push, response) else {
-            let may_be_repeat = push.seqs.start < self.first_new_frame;
-            return Judgement { verdict: verdict_of(push, response, may_be_repeat), named_items: 0 };
+            let is_first_delivery = push.seqs.start >= self.first_new_frame;
+            return Judgement { verdict: verdict_of(push, response, is_first_delivery), named_items: 0 };
         };
         let named_items = named.iter().map(|named| named.push.items).sum();
         let again = if is_control { Vec::new() } else { self.apply_remedies(name, named, response, is_any_stored) };
@@ -304,11 +304,14 @@ fn has_stored_any(verdict: &Verdict<Push>) -> bool {
     }
 }
 
-fn verdict_of(push: &Push, response: &Response, may_be_repeat: bool) -> Verdict<Push> {
+fn verdict_of(push: &Push, response: &Response, is_first_delivery: bool) -> Verdict<Push> {
     match response.meaning {
         Meaning::Success if response.rejected == 0 => Verdict::Stored,
         Meaning::Success => Verdict::PartlyStored { is_any_stored: response.rejected < push.items, again: Vec::new() },
-        Meaning::Invalid(_) => Verdict::Invalid(Invalid { may_be_repeat, ..response.invalid }),
+        Meaning::Invalid(_) if is_first_delivery => {
+            Verdict::Invalid(Invalid { may_be_repeat: false, ..response.invalid })
+        }
+        Meaning::Invalid(_) => Verdict::Invalid(response.invalid),
         Meaning::Failed(failure) => Verdict::Failed(response.failed(failure)),
     }
 }

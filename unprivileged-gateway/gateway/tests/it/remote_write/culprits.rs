@@ -95,7 +95,7 @@ async fn a_rejection_is_recognised_by_its_text_whatever_the_status() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_series_gets_ahead_of_the_others_while_repeats_are_refused() {
     let sink = receiver(OrderingRules::Prometheus).await;
-    let plan = SeriesPlan { targets: 1, series: 100 };
+    let plan = SeriesPlan { targets: 1, series: 300 };
     let earlier_dir = tempfile::tempdir().expect("a temporary directory");
     let earlier = SeriesSource::start(earlier_dir.path(), &url(&sink), 1);
     earlier.feed_at_once(&plan, 10).await;
