@@ -155,6 +155,6 @@ fn refused_repeats_take_no_new_sample_into_the_quarantine() {
 fn no_series_of_crashes_takes_a_new_sample_into_the_quarantine() {
     for seed in 0..300 {
         assert_no_sample_is_missing_after_crashes(seed, Fault::None);
-        assert_no_sample_is_missing_after_crashes(seed, Fault::Random(0.05, Status::Http(503)));
+        assert_no_sample_is_missing_after_crashes(seed, Fault::Random(0.2, Status::Http(503)));
     }
 }
