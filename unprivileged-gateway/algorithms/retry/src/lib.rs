@@ -25,9 +25,9 @@
 //! ```
 //!
 //! An isolated source has a queue of its own, and its records are taken out of all later requests, so it delays no
-//! other source, unless they [may be repeats](Invalid::may_be_repeat). [`evidence`] defines what proves that a record
-//! is the cause of a failure, [`group`] paces a failing source, and [`budget`] limits its requests. If the destination
-//! stores the valid records of a request that it refuses, [`sieve`] takes the place of all this.
+//! other source, unless its records [may be repeats](Invalid::may_be_repeat). [`evidence`] defines what proves that a
+//! record is the cause of a failure, [`group`] paces a failing source, and [`budget`] limits its requests. If the
+//! destination stores the valid records of a request that it refuses, [`sieve`] takes the place of all this.
 //!
 //! A destination with tenants has one engine for each of them.
 //!
