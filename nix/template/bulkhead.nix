@@ -2,7 +2,7 @@
 { pkgs, ... }:
 {
   services.bulkhead.enable = true;
-  # Building the gateway needs 4.2 GiB of memory. This slightly slower gateway can be built with 2 GiB.
+  # Building the gateway needs 4.1 GiB of memory. This slightly slower gateway can be built with 2 GiB.
   # services.bulkhead.gateway.package = pkgs.bulkhead-gateway-lean;
 
   services.bulkhead.gateway.settings = {
