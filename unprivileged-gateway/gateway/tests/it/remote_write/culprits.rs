@@ -95,10 +95,11 @@ async fn a_rejection_is_recognised_by_its_text_whatever_the_status() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_series_gets_ahead_of_the_others_while_repeats_are_refused() {
     let sink = receiver(OrderingRules::Prometheus).await;
-    let plan = SeriesPlan { targets: 1, series: 300 };
+    let plan = SeriesPlan { targets: 1, series: 20 };
     let earlier_dir = tempfile::tempdir().expect("a temporary directory");
     let earlier = SeriesSource::start(earlier_dir.path(), &url(&sink), 1);
-    earlier.feed_at_once(&plan, 10).await;
+    // Only these series are refused and isolated, so the others could get ahead of them.
+    earlier.feed_at_once(&SeriesPlan { series: 4, ..plan }, 10).await;
     earlier.drained().await;
     earlier.stop().await;
 
@@ -111,7 +112,7 @@ async fn no_series_gets_ahead_of_the_others_while_repeats_are_refused() {
     }
     feeder.stop().await;
 
-    sink.fault(Fault { delay_ms: 2, ..Fault::default() });
+    sink.fault(Fault { delay_ms: 10, ..Fault::default() });
     let feeder = SeriesSource::start(dir.path(), &url(&sink), 1);
     let missing_in = |round| missing(&sink, &plan, [(0, round)].into_iter());
     eventually_async("the new samples arrive", TIMEOUT, || {
