@@ -150,6 +150,7 @@ fn refused_repeats_take_no_new_sample_into_the_quarantine() {
     }
 }
 
+/// These 600 runs take over ten seconds, so they belong to `make test-slow`.
 #[test]
 #[ignore = "slow"]
 fn no_series_of_crashes_takes_a_new_sample_into_the_quarantine() {
