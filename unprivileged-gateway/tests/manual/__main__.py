@@ -24,6 +24,8 @@ from page import DOCS, Command, sections, steps
 from shell import Shell, has_namespaces, with_logs
 from testkit.checks import Failed, Test, run_tests
 
+SIGNALS = ("logs", "metrics", "traces", "profiles")
+
 
 def follow(text: str, programs: list[Path], then: Callable[[Shell], None] | None = None) -> None:
     found = list(steps(text))
@@ -74,7 +76,7 @@ def page_tests(bin_dir: Path) -> dict[str, Test]:
         print("SKIP tutorial: BULKHEAD_PROMETHEUS does not name a Prometheus")
     tests["edges"] = partial(follow, (DOCS / "guides/edge.md").read_text(), [bin_dir])
     tests["edges with an own CA"] = partial(follow, (DOCS / "reference/edges.md").read_text(), [bin_dir])
-    for guide in ("collecting-logs", "collecting-metrics", "collecting-profiles", "changing-records", "backends"):
+    for guide in (*(f"collecting-{signal}" for signal in SIGNALS), "changing-records", "backends"):
         tests[guide] = partial(follow, (DOCS / f"guides/{guide}.md").read_text(), [bin_dir])
     tests["a cluster on NixOS"] = partial(nixos_cluster.follow_guide, bin_dir)
     recipes = sections((DOCS / "guides/recipes.md").read_text())
