@@ -15,6 +15,7 @@ runs the README's `helm template` command.
 
 import copy
 import difflib
+import json
 import os
 import pathlib
 import re
@@ -203,6 +204,32 @@ def needless_privileges(chart):
         for right in ("hostPID", "BPF", "PERFMON", "SYS_PTRACE", "Unconfined"):
             if right in pod:
                 yield f"{values} has {right}"
+
+
+def settings_of(node):
+    """Yields the name and the schema of every key in a schema."""
+    if isinstance(node, dict):
+        yield from node.get("properties", {}).items()
+        node = [*node.get("properties", {}).values(), *(value for key, value in node.items() if key != "properties")]
+    for child in node if isinstance(node, list) else []:
+        yield from settings_of(child)
+
+
+def accepts_off(setting, definitions):
+    if "$ref" in setting:
+        setting = definitions[setting["$ref"].rpartition("/")[2]]
+    forms = [form for keyword in ("anyOf", "oneOf", "allOf") for form in setting.get(keyword, [])]
+    return setting.get("type") == ["string", "boolean"] or any(accepts_off(form, definitions) for form in forms)
+
+
+def wrong_keys_with_off():
+    """Helm reads an unquoted `off` as false. The template restores it for a list of keys, which must be complete."""
+    definitions = json.loads((CHART / "values.schema.json").read_text())["definitions"]
+    accepted = {key for key, setting in settings_of(definitions) if accepts_off(setting, definitions)}
+    template = (CHART / "templates/_config.tpl").read_text()
+    restored = set(re.search(r"([a-z_|]+)\)\): false", template)[1].split("|"))
+    yield from (f"`{key}: off` is rendered as false" for key in sorted(accepted - restored))
+    yield from (f"`{key}` does not accept `off`" for key in sorted(restored - accepted))
 
 
 def wrong_expected_collectors(chart):
@@ -411,6 +438,7 @@ def main():
         score.report("the collector's Service and host ports", wrong_collector_service(chart))
         score.report("a collector without profiles has none of their privileges", needless_privileges(chart))
         score.report("the collectors that the replicas expect", wrong_expected_collectors(chart))
+        score.report("an unquoted `off` reaches the gateway", wrong_keys_with_off())
         score.report("the load test", wrong_load_test(chart))
         score.report("every source of an Azure identity is accepted", refused_identities(chart))
         score.report("KEDA's triggers", wrong_keda_triggers(chart, rendered.get("aks", [])))

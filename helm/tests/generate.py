@@ -18,6 +18,7 @@ import yaml
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 CHART = ROOT / "helm/bulkhead"
 BEGIN, END = "<!-- values -->", "<!-- end -->"
+STRING_OR_FALSE = {"type": ["string", "boolean"], "not": {"const": True}}
 # These patterns replace the formats of the gateway's schema.
 FORMATS = {
     "duration": r"([0-9]+(d|h|m|s|ms|us|ns))+",
@@ -117,7 +118,9 @@ def to_draft_7(node):
             out.pop("const", None)
             out |= {"type": ["string", "boolean"], "enum": [*words, False]}
         elif node["type"] == "string" and "enum" not in node and accepts_off(node):
-            out |= {"type": ["string", "boolean"], "not": {"const": True}}
+            out |= STRING_OR_FALSE
+    if "anyOf" in node and accepts_off(node):
+        out["anyOf"] = [STRING_OR_FALSE if form == {"type": "string"} else form for form in out["anyOf"]]
     if node.get("type") == "object":
         # Helm removes a null only where the chart has a default; the templates remove the others.
         out["type"] = ["object", "null"]

@@ -114,7 +114,7 @@ precedence. They are detected with `hasKey`, because the merge functions treat `
 {{- $_ := set $config "storage" $storage -}}
 {{- $_ := set $config "node" $node -}}
 {{- /* Helm parses `off` as false, but these keys need the string. */ -}}
-{{- regexReplaceAll "(?m)^((?: |- )*(?:tls|grpc|http|udp|tcp|api|start_zeros|parse|multiline|level|time|trace_id|span_id)): false$" (toYaml $config) "${1}: \"off\"" -}}
+{{- regexReplaceAll "(?m)^((?: |- )*(?:tls|proxy|grpc|http|udp|tcp|api|start_zeros|parse|multiline|level|time|trace_id|span_id)): false$" (toYaml $config) "${1}: \"off\"" -}}
 {{- end -}}
 
 {{/*
