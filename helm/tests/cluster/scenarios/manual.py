@@ -64,7 +64,7 @@ def check_effect(trial: Trial, command: str, output: str) -> None:
 def manual(trial: Trial) -> None:
     trial.require_local("the commands name the namespace telemetry")
     prepare(trial)
-    # The manual's backends do not exist, and its last command removes the release.
+    # The manual's backends do not exist, and its last commands remove the release.
     trial.alerts.allow(*OF_OUTAGE, "ReplicasAbsent")
     release, commands = Release(trial), documented_commands()
     check_refusal(trial, commands)
@@ -83,10 +83,9 @@ def manual(trial: Trial) -> None:
     wait_for("the lease for events", lambda: "bulkhead-events" in trial.kubectl("get", "leases"))
 
     remaining = [command for command in dict.fromkeys(notes + commands) if command not in installs]
+    removal = list(documents.commands(documents.section("docs/guides/installing.md", "Removing")))
     # Commands that change the release come last, because they remove the failed check and end a forward.
-    remaining.sort(
-        key=lambda command: (command.startswith("helm uninstall"), bool(re.match(r"helm (up|roll)", command)))
-    )
+    remaining.sort(key=lambda command: (command in removal, bool(re.match(r"helm (up|roll)", command))))
     for command in remaining:
         try:
             if " port-forward " in command:
@@ -99,6 +98,7 @@ def manual(trial: Trial) -> None:
                 check_effect(trial, command, shell(trial, command))
         except (Failed, OSError) as error:
             trial.problems.append(f"`{command}`: {error}")
+    trial.check("storage-" not in trial.kubectl("get", "pvc"), "the commands for removing have left volume claims")
     (trial.directory / "commands.txt").write_text("\n".join(installs + remaining) + "\n")
     trial.notes.append(
         f"{len(installs + remaining)} commands were run; they are listed in {trial.directory}/commands.txt"
