@@ -268,6 +268,26 @@ def wrong_load_test(chart):
         yield "its policy shuts out all other senders"
 
 
+def without_each_section(defaults):
+    """Yields values that each leave one section of the defaults empty, which YAML reads as null."""
+    for key, default in defaults.items():
+        if not isinstance(default, dict) or not default:
+            continue
+        yield {key: None}
+        if key != "config":
+            yield from ({key: values} for values in without_each_section(default))
+
+
+def unclear_errors_of_empty_sections(chart):
+    """An empty section is accepted, or rejected with a message of the chart instead of a template's stack trace."""
+    for values in without_each_section(yaml.safe_load((CHART / "values.yaml").read_text())):
+        try:
+            render(chart, {"existingSecret": KEYS, **values})
+        except helm.HelmError as e:
+            if "execution error at" not in str(e):
+                yield f"{values} gives {e}"
+
+
 def refused_identities(chart):
     """Checks that every way to give a workload its identity is accepted, and that no other workload needs one."""
 
@@ -439,6 +459,7 @@ def main():
         score.report("a collector without profiles has none of their privileges", needless_privileges(chart))
         score.report("the collectors that the replicas expect", wrong_expected_collectors(chart))
         score.report("an unquoted `off` reaches the gateway", wrong_keys_with_off())
+        score.report("an empty section gives no stack trace", unclear_errors_of_empty_sections(chart))
         score.report("the load test", wrong_load_test(chart))
         score.report("every source of an Azure identity is accepted", refused_identities(chart))
         score.report("KEDA's triggers", wrong_keda_triggers(chart, rendered.get("aks", [])))

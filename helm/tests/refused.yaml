@@ -26,6 +26,8 @@
 - { says: "remote_write listens on loopback", values: { collector: { config: { receive: { remote_write: { listen: "127.0.0.1:9201" } } } } } }
 - { says: "needs gateway.ingress.host", values: { gateway: { ingress: { enabled: true } } } }
 - { says: "would expose the web UI without authentication", values: { gateway: { ingress: { enabled: true, host: a.example.org }, config: { http: { auth: none } } } } }
+- { says: "collector is empty or null", values: { collector: null } }
+- { says: "collector.probe is empty or null", values: { collector: { probe: null } } }
 - { says: "no workload is enabled", values: { gateway: { enabled: false }, collector: { enabled: false } } }
 - { says: "add loki to gateway.secrets", values: { send: { loki: { logs: { url: "http://loki", bearer_file: /etc/bulkhead/secrets/loki/token } } } } }
 - { says: "apply only to a load balancer", values: { gateway: { service: { internal: true } } } }
