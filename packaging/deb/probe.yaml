@@ -6,9 +6,9 @@ cpu:
   # used.
   tables: true
 logs:
-  # Plain log files, as a list of path patterns for each name. Enable each name in gateway.yaml too, for example with
-  # `logs: { files: { syslog: { } } }`.
+  # Plain log files, as a list of path patterns for each name. The labels and the parser of a name are set in
+  # gateway.yaml, for example with `logs: { files: { syslog: { labels: { site: cellar } } } }`.
   files: { }
   #  syslog: [ "/var/log/syslog" ]
-  # The directories of Docker's or Podman's containers. Enable them in gateway.yaml too, with `logs: { docker: { } }`.
+  # The directories of Docker's or Podman's containers. Their labels are set by `logs.docker` in gateway.yaml.
   #containers: [ /var/lib/docker/containers ]

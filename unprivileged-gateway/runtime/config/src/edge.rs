@@ -184,7 +184,8 @@ struct EdgeForm {
     #[serde(default = "yes")]
     intake: bool,
     /// What happens to the backlog when the destination is removed from the configuration. `keep` keeps it until the
-    /// destination is added again or removed with `gateway wal forget`. `discard` deletes it.
+    /// destination is added again or removed with `gateway wal forget`, but drops the oldest records while the WAL is
+    /// 70 % full. `discard` deletes it.
     #[serde(default)]
     on_remove: OnRemove,
     /// The maximum size of the backlog across all signals, at least 4MiB. Above it, the oldest records are dropped and

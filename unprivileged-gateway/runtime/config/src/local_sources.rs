@@ -39,7 +39,8 @@ pub struct Logs {
     /// Collect the logs of pods from the probe's log roots.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pods: Option<Pods>,
-    /// Collect plain log files through the probe. Each key is the NAME of one of the probe's `--files NAME=GLOB` flags.
+    /// Collect plain log files through the probe. Each key names a set of files in the probe's own `logs.files`, or in
+    /// its flag `--files NAME=GLOB`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub files: BTreeMap<String, LogFiles>,
     /// Collect the systemd journal of this machine. The gateway reads it through journalctl, without the probe.
@@ -48,7 +49,8 @@ pub struct Logs {
     /// Further sources that read a journal, by name. Each has its own position.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub journals: BTreeMap<String, Journal>,
-    /// Collect the logs of Docker's and Podman's containers from the probe's `--containers` directories.
+    /// Collect the logs of Docker's and Podman's containers from the directories in the probe's `logs.containers`, or
+    /// in its flag `--containers`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub docker: Option<Docker>,
     /// Collect the events of the Kubernetes cluster. Requires `kubernetes`.

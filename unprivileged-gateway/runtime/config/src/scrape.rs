@@ -228,7 +228,7 @@ pub enum PageFormat {
     Protobuf,
 }
 
-/// Limits that fail the whole scrape when they are exceeded, as in Prometheus. 0 means no limit.
+/// Limits that fail the whole scrape when they are exceeded, as in Prometheus. With 0, a limit fails no scrape.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ScrapeLimits {
