@@ -19,6 +19,7 @@ Helm renders deeper files first, in reverse order of their names, so this file f
 {{- $section := $.Values -}}
 {{- range splitList "." $path }}{{ $section = index $section . }}{{ end -}}
 {{- if kindIs "invalid" $section -}}
-{{- fail (printf "%s is empty or null, which removes its defaults; delete that line from your values" $path) -}}
+{{- $fix := "delete that line from your values, and each section that this leaves empty" -}}
+{{- fail (printf "%s is empty or null, which removes its defaults: %s" $path $fix) -}}
 {{- end -}}
 {{- end -}}
