@@ -2,7 +2,7 @@
 //!
 //! It consists of the segment table, the synced totals and watermarks, and the most recent groups. These are kept in
 //! memory up to a limit, so that a reader that keeps up never reads the disk. Positions that readers have passed are
-//! remembered, so that a cursor's bytes and age are exact there. Elsewhere they are estimated.
+//! remembered, so that a cursor's bytes are exact there, and its age once its frame was read. The rest is estimated.
 
 use crate::disk::BLOCK_BYTES;
 use crate::frame::{Frame, Location};
@@ -75,7 +75,8 @@ pub(crate) struct VisibleState {
     /// The half-open ranges of sequence numbers that were refused after a failed write.
     pub(crate) refused: Vec<(u64, u64)>,
     pub(crate) damage: BTreeMap<&'static str, u64>,
-    /// The exact positions that readers have passed, by sequence number.
+    /// The positions that readers have passed, by sequence number. Their totals are exact, but the position at the end
+    /// of a read has the offset 0 and the time of the previous frame.
     pub(crate) known_positions: BTreeMap<u64, FramePosition>,
     pub(crate) closed: Option<String>,
     pub(crate) commits: u64,
@@ -111,7 +112,7 @@ impl VisibleState {
         }
     }
 
-    /// The exact position of a frame, if it is known without reading the disk.
+    /// Returns a position with the exact totals before a frame, if they are known without reading the disk.
     pub(crate) fn exact_position(&self, seq: u64) -> Option<FramePosition> {
         // The synced end has totals, but no frame yet, and so neither an offset nor a time.
         if seq >= self.totals.next_seq {
@@ -127,6 +128,10 @@ impl VisibleState {
         if let Some(position) = self.known_positions.get(&seq) {
             return Some(*position);
         }
+        self.position_in_memory(seq)
+    }
+
+    fn position_in_memory(&self, seq: u64) -> Option<FramePosition> {
         let group = self.groups.iter().find(|group| group.first_seq <= seq && seq < group.next_seq)?;
         let (at, header) = frames_of(group).find(|(_, header)| header.seq >= seq)?;
         Some(FramePosition { seq, ..FramePosition::of(&header, group.base + at as u64) })
@@ -152,9 +157,10 @@ impl VisibleState {
         Waiting { items, bytes, oldest_appended_at }
     }
 
-    /// Returns the append time of the frame, or of one shortly before it.
+    /// Returns the append time of the frame. If it is only on the disk, this may be an earlier time of its segment.
     pub(crate) fn time_at(&self, seq: u64) -> Option<u64> {
-        if let Some(position) = self.exact_position(seq) {
+        let read_from_disk = self.known_positions.get(&seq).copied().filter(|position| position.offset > 0);
+        if let Some(position) = read_from_disk.or_else(|| self.position_in_memory(seq)) {
             return Some(position.appended_at);
         }
         let segment = self.segments.iter().rev().find(|segment| segment.first_seq <= seq).or(self.segments.first())?;
@@ -165,7 +171,7 @@ impl VisibleState {
             .map(|(_, position)| position)
             .filter(|position| position.seq >= segment.first_seq);
         let point = segment.points.iter().rev().find(|position| position.seq <= seq);
-        // Each of these is the time of a position before the frame, so the latest is the closest.
+        // None of these is after the frame, so the latest is the closest.
         let times = [
             Some(segment.first_time),
             remembered.map(|position| position.appended_at),

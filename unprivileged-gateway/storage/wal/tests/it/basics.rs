@@ -45,6 +45,46 @@ fn read_all(log: &Log, from: u64) -> Vec<Frame> {
 }
 
 #[test]
+fn the_age_of_a_backlog_excludes_the_quiet_period_after_a_read_from_the_disk() {
+    const QUIET: u64 = 60 * ROLL_AGE_NS;
+    // The waiting frame is in memory or only on the disk, in the segment of the delivered frame or in the next one.
+    for (tail_bytes, next_segment) in [(TAIL_BYTES, false), (TAIL_BYTES, true), (0, true)] {
+        let dir = tempfile::tempdir().unwrap();
+        let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(dir.path()).unwrap());
+        let options = LogOptions { tail_bytes, ..options(&Space::new(1 << 30, &["logs"]), 1) };
+        let (log, _) = Log::open(disk, options, 0).unwrap();
+        let id = destination("a").id();
+        log.register(&[destination("a")], 1).unwrap();
+        let delivered = append(&log, 0, 10);
+        let _ = log.commit(1000).unwrap();
+        log.advance(&id, delivered + 1, 3, 0);
+        let _ = log.commit(1000).unwrap();
+        log.release_memory();
+        assert_eq!(read_all(&log, delivered).len(), 1);
+
+        let rolls = log.stats().rolls;
+        let waiting = append(&log, QUIET, 10);
+        let _ = log.commit(if next_segment { QUIET } else { 1000 }).unwrap();
+        assert_eq!(log.stats().rolls - rolls, u64::from(next_segment));
+        assert_eq!(log.time_at(waiting), Some(1000 + QUIET), "{tail_bytes} {next_segment}");
+        assert_eq!(log.waiting(&id).oldest_appended_at, Some(1000 + QUIET));
+    }
+}
+
+#[test]
+fn the_time_of_a_frame_that_was_read_from_the_disk_is_exact_even_if_its_segment_began_later() {
+    let dir = tempfile::tempdir().unwrap();
+    let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(dir.path()).unwrap());
+    let options = LogOptions { tail_bytes: 0, ..options(&Space::new(1 << 30, &["logs"]), 1) };
+    let (log, _) = Log::open(disk, options, 5000).unwrap();
+    log.register(&[destination("a")], 5000).unwrap();
+    let seq = append(&log, 0, 10);
+    let _ = log.commit(5000).unwrap();
+    assert_eq!(read_all(&log, seq).len(), 1);
+    assert_eq!(log.time_at(seq), Some(1000));
+}
+
+#[test]
 fn frames_come_back_in_order_across_rolls_and_restarts() {
     let dir = tempfile::tempdir().unwrap();
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(dir.path()).unwrap());
