@@ -2,7 +2,8 @@
 //!
 //! It consists of the segment table, the synced totals and watermarks, and the most recent groups. These are kept in
 //! memory up to a limit, so that a reader that keeps up never reads the disk. Positions that readers have passed are
-//! remembered, so that a cursor's bytes are exact there, and its age once its frame was read. The rest is estimated.
+//! remembered, so that a cursor's bytes are exact there. Its age is exact if its frame is in memory or began a read
+//! from the disk. The rest is estimated.
 
 use crate::disk::BLOCK_BYTES;
 use crate::frame::{Frame, Location};
@@ -157,7 +158,7 @@ impl VisibleState {
         Waiting { items, bytes, oldest_appended_at }
     }
 
-    /// Returns the append time of the frame. If it is only on the disk, this may be an earlier time of its segment.
+    /// Returns the append time of the frame. If it is only on the disk, this may be an estimate from its segment.
     pub(crate) fn time_at(&self, seq: u64) -> Option<u64> {
         let read_from_disk = self.known_positions.get(&seq).copied().filter(|position| position.offset > 0);
         if let Some(position) = read_from_disk.or_else(|| self.position_in_memory(seq)) {
@@ -171,7 +172,7 @@ impl VisibleState {
             .map(|(_, position)| position)
             .filter(|position| position.seq >= segment.first_seq);
         let point = segment.points.iter().rev().find(|position| position.seq <= seq);
-        // None of these is after the frame, so the latest is the closest.
+        // The latest is usually the closest. It is too late for a frame that a roll or a recovery moved to the segment.
         let times = [
             Some(segment.first_time),
             remembered.map(|position| position.appended_at),
