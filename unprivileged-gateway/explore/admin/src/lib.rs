@@ -194,13 +194,16 @@ impl Admin {
         self.app.authorizer.store(Arc::new(authorizer(&self.app.parts, http)));
     }
 
-    /// Serves `listener` until `shutdown`, and meanwhile samples the history and keeps the search index. Open requests
-    /// then get one second to finish.
+    /// Serves `listener` until `shutdown`, and meanwhile samples the history, keeps the search index and reloads
+    /// changed certificates. Open requests then get one second to finish.
     pub async fn serve(self, listener: TcpListener, tls: Option<Arc<tls::Server>>, shutdown: impl Future<Output = ()>) {
         // Dropping the set on return aborts the tasks.
         let mut ticks = JoinSet::new();
         ticks.spawn(tick(self.app.clone()));
         ticks.spawn(indexing::keep_index(self.app.clone()));
+        if let Some(tls) = tls.clone() {
+            ticks.spawn(tls.watch());
+        }
         nodes::answer_queries(&self.app);
         sampling::offer_index(&self.app);
         serve::serve(self, listener, tls, shutdown).await;

@@ -2,6 +2,10 @@
 
 use super::*;
 use config::{Basic, SecretSource, ServerTls};
+use rustls::pki_types::CertificateDer;
+use std::io;
+use std::path::Path;
+use tokio_rustls::client::TlsStream;
 
 const COOKIE_HEX: &str = "3031323334353637383961626364656630313233343536373839616263646566";
 
@@ -201,26 +205,38 @@ async fn mtls_without_a_certificate_is_refused() {
     assert_eq!(fixture.send_request("GET /-/ready", &[]).await.status, 200);
 }
 
-#[tokio::test]
-async fn https_serves_the_same_and_its_cookie_is_secure() {
-    let dir = tempfile::tempdir().unwrap();
+/// Writes a new certificate and its key into `directory`, replacing any earlier pair.
+fn write_certificate(directory: &Path) -> (ServerTls, CertificateDer<'static>) {
     let generated = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
-    let cert = dir.path().join("cert.pem");
-    let key = dir.path().join("key.pem");
-    std::fs::write(&cert, generated.cert.pem()).unwrap();
-    std::fs::write(&key, generated.signing_key.serialize_pem()).unwrap();
-    let files = ServerTls { cert_file: cert, key_file: key, client_ca_file: None };
-    let server = tls::Server::load(&files, &[tls::ALPN_HTTP1]).unwrap();
-    let fixture = fixture_on("127.0.0.1:0", Http::default(), Arc::new(NoWalAdmin), Some(server)).await;
+    let cert_file = directory.join("cert.pem");
+    let key_file = directory.join("key.pem");
+    std::fs::write(&cert_file, generated.cert.pem()).unwrap();
+    std::fs::write(&key_file, generated.signing_key.serialize_pem()).unwrap();
+    (ServerTls { cert_file, key_file, client_ca_file: None }, generated.cert.der().clone())
+}
 
+async fn https_fixture(files: &ServerTls) -> TestAdmin {
+    let server = tls::Server::load(files, &[tls::ALPN_HTTP1]).unwrap();
+    fixture_on("127.0.0.1:0", Http::default(), Arc::new(NoWalAdmin), Some(server)).await
+}
+
+async fn connect_trusting(address: SocketAddr, certificate: &CertificateDer<'_>) -> io::Result<TlsStream<TcpStream>> {
     let mut roots = rustls::RootCertStore::empty();
-    roots.add(generated.cert.der().clone()).unwrap();
+    roots.add(certificate.clone()).unwrap();
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     let config = config.with_root_certificates(roots).with_no_client_auth();
-    let socket = TcpStream::connect(fixture.address).await.unwrap();
-    let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
-    let mut stream = connector.connect("localhost".try_into().unwrap(), socket).await.unwrap();
+    let socket = TcpStream::connect(address).await?;
+    tokio_rustls::TlsConnector::from(Arc::new(config)).connect("localhost".try_into().unwrap(), socket).await
+}
+
+#[tokio::test]
+async fn https_serves_the_same_and_its_cookie_is_secure() {
+    let dir = tempfile::tempdir().unwrap();
+    let (files, certificate) = write_certificate(dir.path());
+    let fixture = https_fixture(&files).await;
+
+    let mut stream = connect_trusting(fixture.address, &certificate).await.unwrap();
     let request = format!("GET /?token={TOKEN} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut response = Vec::new();
@@ -228,6 +244,23 @@ async fn https_serves_the_same_and_its_cookie_is_secure() {
     let reply = Reply::of(&response);
     assert_eq!(reply.status, 303);
     assert!(reply.header("set-cookie").unwrap().ends_with("; Secure"));
+}
+
+#[tokio::test]
+async fn new_connections_get_a_renewed_certificate() {
+    let dir = tempfile::tempdir().unwrap();
+    let (files, old) = write_certificate(dir.path());
+    let fixture = https_fixture(&files).await;
+    connect_trusting(fixture.address, &old).await.unwrap();
+
+    let (_, new) = write_certificate(dir.path());
+    tokio::time::pause();
+    tokio::time::advance(tls::CHECK_EVERY + Duration::from_millis(1)).await;
+    tokio::time::resume();
+    tokio::task::yield_now().await;
+
+    connect_trusting(fixture.address, &new).await.expect("the new certificate is presented");
+    assert!(connect_trusting(fixture.address, &old).await.is_err());
 }
 
 #[tokio::test]
