@@ -21,7 +21,7 @@ async function visit(hash, run, options) {
   await run(
     page,
     (name) => page.getByRole('button', { name }).click(),
-    (text) => page.getByText(text).first().waitFor(),
+    (text) => page.getByText(text).filter({ visible: true }).first().waitFor(),
   ).finally(() => page.close());
   assert.deepEqual(
     errors.filter((text) => !text.includes('422')),
@@ -44,7 +44,7 @@ test('the keyboard leads from the start page to the error line, its trace, and b
     await see('Stacks at this time');
     assert.match(await page.getByTestId('time-by-service').innerText(), /payment 800.*web 300/s);
     await page.goBack();
-    await see('at charge');
+    await page.getByTestId('log-details').getByText('at charge').first().waitFor();
   }),
 );
 

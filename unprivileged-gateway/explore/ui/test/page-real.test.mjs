@@ -171,8 +171,8 @@ test('the overview shows a ledger that adds up', { skip }, () =>
 
 test('log lines of the demo are shown', { skip }, () =>
   visit('#/logs', async (page) => {
-    await page.getByTestId('log-line').first().waitFor();
     await page
+      .getByTestId('log-line')
       .getByText(/charged in|checkout of order/)
       .first()
       .waitFor();
@@ -182,8 +182,7 @@ test('log lines of the demo are shown', { skip }, () =>
 test('a trace opens as a waterfall', { skip }, () =>
   visit('#/traces', async (page) => {
     await page.getByTestId('trace-row').filter({ hasText: 'POST /checkout' }).first().click();
-    await page.getByTestId('waterfall').waitFor();
-    await page.getByText('POST /charge').first().waitFor();
+    await page.getByTestId('waterfall').getByText('POST /charge').first().waitFor();
   }),
 );
 

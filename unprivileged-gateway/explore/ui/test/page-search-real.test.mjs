@@ -16,7 +16,9 @@ after(() => Promise.all([browser?.close(), incident?.stop()]));
 async function visit(route, run) {
   const { page, errors } = await openPage(browser.context);
   await page.goto(`${new URL(incident.url).origin}/#/${route}`);
-  await run(page, (text) => page.getByText(text).first().waitFor()).finally(() => page.close());
+  await run(page, (text) => page.getByText(text).filter({ visible: true }).first().waitFor()).finally(() =>
+    page.close(),
+  );
   assert.deepEqual(errors, []);
 }
 

@@ -15,7 +15,7 @@ async function visit(route, run) {
   await browser.context.request.get(hotel.url);
   const { page, errors } = await openPage(browser.context);
   await page.goto(`${new URL(hotel.url).origin}/#/${route}`);
-  await run(page, (text) => page.getByText(text).first().waitFor());
+  await run(page, (text) => page.getByText(text).filter({ visible: true }).first().waitFor());
   await page.waitForFunction(() => !document.getAnimations().length);
   assert.deepEqual([...(await axe(page)), ...errors], []);
   await page.close();
