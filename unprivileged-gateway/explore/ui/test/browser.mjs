@@ -67,3 +67,8 @@ export async function openPage(context, { width = 1440, height = 900, theme = 'd
   });
   return { page, errors };
 }
+
+/** Waits until a text is visible. Hidden matches are ignored, because a closed field may have the text as a value. */
+export function waitForText(page, text) {
+  return page.getByText(text).filter({ visible: true }).first().waitFor();
+}

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { readFile, writeFile } from 'node:fs/promises';
 import { after, before, test } from 'node:test';
 import { axe } from './accessibility.mjs';
-import { findChromium, openPage, startBrowser } from './browser.mjs';
+import { findChromium, openPage, startBrowser, waitForText } from './browser.mjs';
 import { FAILED, LARGE, line, skip, startIncident } from './incident.mjs';
 
 let incident, browser;
@@ -21,7 +21,7 @@ async function visit(hash, run, options) {
   await run(
     page,
     (name) => page.getByRole('button', { name }).click(),
-    (text) => page.getByText(text).filter({ visible: true }).first().waitFor(),
+    (text) => waitForText(page, text),
   ).finally(() => page.close());
   assert.deepEqual(
     errors.filter((text) => !text.includes('422')),

@@ -1,7 +1,7 @@
 // Tests the pages against the search of a real gateway. It has no local view, so every result comes from its WALs.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { findChromium, openPage, startBrowser } from './browser.mjs';
+import { findChromium, openPage, startBrowser, waitForText } from './browser.mjs';
 import { FAILED, LARGE, line, skip, startIncident } from './incident.mjs';
 
 let incident, browser;
@@ -16,9 +16,7 @@ after(() => Promise.all([browser?.close(), incident?.stop()]));
 async function visit(route, run) {
   const { page, errors } = await openPage(browser.context);
   await page.goto(`${new URL(incident.url).origin}/#/${route}`);
-  await run(page, (text) => page.getByText(text).filter({ visible: true }).first().waitFor()).finally(() =>
-    page.close(),
-  );
+  await run(page, (text) => waitForText(page, text)).finally(() => page.close());
   assert.deepEqual(errors, []);
 }
 

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { axe } from './accessibility.mjs';
-import { openPage } from './browser.mjs';
+import { openPage, waitForText } from './browser.mjs';
 import { DEPLOY_S, ROLLBACK_S, startHotel } from './hotel.mjs';
 import { skip } from './incident.mjs';
 import { browser, id } from './stage.mjs';
@@ -15,7 +15,7 @@ async function visit(route, run) {
   await browser.context.request.get(hotel.url);
   const { page, errors } = await openPage(browser.context);
   await page.goto(`${new URL(hotel.url).origin}/#/${route}`);
-  await run(page, (text) => page.getByText(text).filter({ visible: true }).first().waitFor());
+  await run(page, (text) => waitForText(page, text));
   await page.waitForFunction(() => !document.getAnimations().length);
   assert.deepEqual([...(await axe(page)), ...errors], []);
   await page.close();
