@@ -113,8 +113,8 @@ async fn a_400_with_an_endless_body_is_read_with_a_cap() {
         send_under_fault(Fault { invalid: Some(InvalidResponse::Endless), ..Fault::default() }).await;
     eventually("the gateway stops reading and reports the response", TIMEOUT, || {
         let row = gateway.destination("loki", "logs");
-        let (now, peak) = gateway.memory();
-        assert!(peak < 128 << 20, "{now} bytes now, {peak} at the peak");
+        let (now, peak) = gateway.data_memory();
+        assert!(peak < 64 << 20, "{now} bytes now, {peak} at the peak");
         row.last_error.contains("400") || row.quarantined > 0
     });
     assert!(gateway.alive());
