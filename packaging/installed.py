@@ -34,6 +34,8 @@ def lifecycle(machine):
     machine.succeed("dpkg --install /root/bulkhead.deb")
     machine.succeed(f"systemctl is-active {UNITS}", f"systemctl is-enabled {UNITS}")
     machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=60)
+    # The longest delay of a problem is 30 s.
+    machine.succeed("for i in $(seq 40); do gateway problems || exit 1; sleep 1; done")
 
     machine.succeed("cp /root/gateway.yaml /etc/bulkhead/gateway.yaml && systemctl restart bulkhead-gateway")
     passed = driver.run_scenario(ROOT / "vm-tests/smoke.py", [machine])
@@ -53,6 +55,7 @@ def lifecycle(machine):
     if left:
         raise driver.Failed(f"files remain after the purge:\n{left}")
     return [
+        "a fresh installation lists no problem",
         *passed,
         "a reinstallation restarts the services and keeps the configuration",
         "a removal stops the services and keeps the data",

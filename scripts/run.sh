@@ -86,15 +86,24 @@ if [ "$paranoid_was" -gt 2 ] && echo 2 >"$paranoid" 2>/dev/null; then
     printf 'kernel.perf_event_paranoid is set to 2 until this command exits (it was %s)\n' "$paranoid_was"
 fi
 
+as_probe=(setpriv --reuid="$probe_uid" --regid="$probe_uid" --groups="0${adm:+,$adm}" --no-new-privs)
+
+# Nobody has asked for these files, so those that the probe cannot read are left out instead of being listed as problems.
 files=()
 for pattern in '/var/log/*.log' /var/log/syslog /var/log/messages; do
     compgen -G "$pattern" >/dev/null && files+=(--files "system=$pattern")
 done
+for file in /var/log/*.log /var/log/syslog /var/log/messages; do
+    [ -e "$file" ] || [ -L "$file" ] || continue
+    if [[ $(realpath -m "$file") != "$(realpath /var/log)"/* ]] || ! "${as_probe[@]}" test -r "$file"; then
+        echo "$file is not read, because the probe has no permission or it leads out of /var/log"
+        files+=(--exclude "system=$file")
+    fi
+done
 
 probe=
 start_probe() {
-    setpriv --reuid="$probe_uid" --regid="$probe_uid" --groups="0${adm:+,$adm}" --no-new-privs \
-        --bounding-set=-all,+bpf,+perfmon,+sys_ptrace --inh-caps=-all,+bpf,+perfmon,+sys_ptrace \
+    "${as_probe[@]}" --bounding-set=-all,+bpf,+perfmon,+sys_ptrace --inh-caps=-all,+bpf,+perfmon,+sys_ptrace \
         --ambient-caps=-all,+bpf,+perfmon,+sys_ptrace \
         "$bin/probe" --socket "$socket_dir/probe.sock" --state "$probe_state" --peer-uid "$uid" "${files[@]}" &
     probe=$!

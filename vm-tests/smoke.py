@@ -21,3 +21,6 @@ with subtest("profiles from the probe are delivered to Pyroscope"):
 with subtest("the probe keeps one capability, and the gateway has none"):
     for unit, capabilities in {"bulkhead-probe": "0000000000080000", "bulkhead-gateway": "0000000000000000"}.items():
         machine.succeed(f"grep -q '^CapPrm:.{capabilities}$' /proc/$(systemctl show -P MainPID {unit})/status")
+
+with subtest("no problem is listed"):
+    machine.succeed("gateway problems")

@@ -71,9 +71,10 @@ tests:
       - { series: 'bulkhead_probe_log_backlog_bytes{instance="a", job="gw", place="files"}', values: "50000000x60" }
       - { series: 'bulkhead_probe_log_backlog_bytes{instance="a", job="gw", place="deleted_files"}', values: "50000000x60" }
       - { series: 'bulkhead_open_incidents{instance="a", job="gw", service_name="cart"}', values: "1x60" }
+      - { series: 'bulkhead_problems{instance="a", job="gw", kind="file_skipped"}', values: "1x60" }
     promql_expr_test:
       # check.py compares this number with the rules.
-      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing"}))', eval_time: 32m, exp_samples: [ { labels: "{}", value: 48 } ] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing"}))', eval_time: 32m, exp_samples: [ { labels: "{}", value: 49 } ] }
 
   - name: no alert fires on a healthy cluster
     interval: 1m
@@ -132,6 +133,9 @@ tests:
       - { series: 'bulkhead_probe_log_backlog_bytes{instance="a", job="gw", place="files"}', values: "50000000x60" }
       - { series: 'bulkhead_probe_log_backlog_bytes{instance="a", job="gw", place="memory"}', values: "4000000x60" }
       - { series: 'bulkhead_edge_silent{instance="a", job="gw", edge="box-1"}', values: "0x60" }
+      - { series: 'bulkhead_problems{instance="a", job="gw", kind="file_skipped"}', values: "0x60" }
+      # A stranger can cause this problem.
+      - { series: 'bulkhead_problems{instance="a", job="gw", kind="sender_refused"}', values: "20x60" }
     promql_expr_test:
       - { expr: 'count by (alertname) (ALERTS)', eval_time: 32m, exp_samples: [] }
 

@@ -19,8 +19,8 @@ ROOT = Path(__file__).parent.parent.parent
 RULES = sorted(ROOT.glob("helm/bulkhead/files/rules/*.yaml"))
 TESTS = ROOT / "helm/monitoring/alerts.test.yaml"
 METRIC = re.compile(r"\b(?:bulkhead|alloy|cluster|otelcol|prometheus|loki|pyroscope|rpc|http)_[a-z0-9_]+\b")
-# These label names would otherwise match METRIC.
-NOT_METRICS = {"cluster_name"}
+# This label name and this kind of problem would otherwise match METRIC.
+NOT_METRICS = {"cluster_name", "cluster_incomplete"}
 
 
 def main() -> list[str]:

@@ -454,6 +454,7 @@ def main():
         score.report("every rule detects its mutation", undetected_mutations(rendered.values()))
         score.report("rules and dashboards become objects", missing_objects())
         score.report("lookups create the key once", lookup.problems(chart, RELEASE, NAMESPACE))
+        score.report("the notes say if no alert is installed", lookup.wrong_notes_on_alerts(chart, RELEASE, NAMESPACE))
         score.report("a Service leaves a name to its owner", lookup.wrong_service_names(chart, RELEASE, NAMESPACE))
         score.report("the collector's Service and host ports", wrong_collector_service(chart))
         score.report("a collector without profiles has none of their privileges", needless_privileges(chart))

@@ -84,6 +84,14 @@ def problems(chart: helm.Chart, release: str, namespace: str) -> Iterator[str]:
         yield "an upgrade changed the key"
 
 
+def wrong_notes_on_alerts(chart: helm.Chart, release: str, namespace: str) -> Iterator[str]:
+    for enabled in ("auto", True, False):
+        files = render(chart, release, namespace, [], {"rules": {"enabled": enabled}})
+        has_alerts = any(o["kind"] == "PrometheusRule" for o in objects_in(files))
+        if has_alerts == ("No alert is installed" in files["bulkhead/templates/NOTES.txt"]):
+            yield f"with rules.enabled={enabled}, the notes contradict the objects"
+
+
 def wrong_service_names(chart: helm.Chart, release: str, namespace: str) -> Iterator[str]:
     """Installs beside Services that have the wanted names. Each case says whether the release may use those names."""
     wanted, defaults = {"alloy", "alloy-node"}, {release, f"{release}-collector"}

@@ -2,7 +2,7 @@
 //!
 //! Fields are named, so an older reader skips those it does not know. File bytes and stack tables follow the message.
 
-use crate::{StreamId, Text};
+use crate::{FileReport, StreamId, Text};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -332,6 +332,10 @@ pub struct Status {
     /// The paths that keep the probe from naming the functions of running processes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub closed_paths: Vec<ClosedPath>,
+    /// It is sent once after each scan of the log directories. The API has it as `files` beside the status.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(skip))]
+    pub files: Option<FileReport>,
     /// Log bytes that will not be read, by reason.
     pub log_dropped: Vec<Count>,
     /// The capabilities, as reported by the kernel.

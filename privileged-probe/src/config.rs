@@ -5,7 +5,7 @@
 
 use crate::cli::{self, Flags, Named};
 use crate::misread;
-use crate::pod_log::{DOCKER, Exclusion, PODS, PODS_ROOT, SetOptions, StartAt};
+use crate::pod_log::{self, DOCKER, Exclusion, PODS, PODS_ROOT, SetOptions, StartAt};
 pub use crate::profiler::Options as Cpu;
 use crate::profiler::{HZ, WINDOW};
 use ipc::no_break_space;
@@ -55,6 +55,20 @@ pub struct Logs {
     pub link_roots: Vec<PathBuf>,
     /// The directories that contain the containers of Docker or Podman.
     pub containers: Vec<PathBuf>,
+}
+
+impl Logs {
+    /// Returns the settings of the log reader. `containers` are the opened directories of [`Logs::containers`].
+    pub fn reader_options(&self, containers: Vec<pod_log::ContainerRoot>, state: &Path) -> pod_log::Options {
+        pod_log::Options {
+            roots: self.roots.clone(),
+            files: self.files.clone(),
+            sets: self.sets.clone(),
+            link_roots: self.link_roots.clone(),
+            containers,
+            state: state.to_owned(),
+        }
+    }
 }
 
 impl Options {

@@ -7,8 +7,8 @@
 use crate::arch::Architecture;
 use crate::config::{Logs, Options};
 use crate::container_mounts::{self, ContainerRoot};
-use crate::privilege;
 use crate::profiler::{KERNEL_MIN, KERNEL_NAMES, kernel_version, paranoid_fix, pid_namespace};
+use crate::{pod_log, privilege};
 use caps::{CapSet, Capability};
 use nix::unistd::{AccessFlags, access, getegid, geteuid, getgroups};
 use serde::Serialize;
@@ -55,6 +55,31 @@ pub fn examine(options: &Options) -> Vec<CheckResult> {
     rows.push(user(service_user, &options.groups));
     rows.extend(access_rights(options, creates_directories));
     rows.extend(containers.iter().map(containers_check).chain(prepared));
+    if let Some(logs) = &options.logs {
+        rows.extend(log_files(&logs.reader_options(containers, &options.state)));
+    }
+    rows
+}
+
+/// Returns a row for each reason for which the probe would skip some files, as the gateway would list them.
+fn log_files(options: &pod_log::Options) -> Vec<CheckResult> {
+    const CHECK: &str = "log files";
+    const NEEDED: &str = "readable files for each pattern";
+    let skipped = match pod_log::skipped_paths(options) {
+        Ok(skipped) => skipped,
+        Err(error) => return vec![CheckResult::new(CHECK, false, error.to_string(), NEEDED, "correct the settings")],
+    };
+    if skipped.is_empty() {
+        return vec![CheckResult::new(CHECK, true, "none is skipped", NEEDED, "")];
+    }
+
+    let mut rows = Vec::new();
+    for ipc::SkippedPaths { paths, count, text, remedy, .. } in skipped {
+        // Anyone who can create a file chooses its name.
+        let first = paths.first().map(|path| path.escape_debug().to_string()).unwrap_or_default();
+        let others = if count > 1 { format!(" and {} more", count - 1) } else { String::new() };
+        rows.push(CheckResult::new(CHECK, false, format!("{first}{others}: {text}"), NEEDED, &remedy));
+    }
     rows
 }
 

@@ -205,14 +205,7 @@ fn open_logs(
     let opened = match &options.logs {
         None => Err("turned off in the configuration".into()),
         Some(logs) => {
-            let wanted = pod_log::Options {
-                roots: logs.roots.clone(),
-                files: logs.files.clone(),
-                sets: logs.sets.clone(),
-                link_roots: logs.link_roots.clone(),
-                containers,
-                state: options.state.clone(),
-            };
+            let wanted = logs.reader_options(containers, &options.state);
             pod_log::LogTailer::open(&wanted, sandbox).map_err(|e| e.to_string())
         }
     };

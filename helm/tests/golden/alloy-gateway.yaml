@@ -9,12 +9,18 @@ To open the web UI:
     echo "http://localhost:12345/?token=$(kubectl -n telemetry get secret bulkhead-keys -o jsonpath='{.data.page-token}' | base64 -d)"
 Within the cluster, this token is sent without TLS until you set gateway.config.http.tls.
 
+To list what is not collected or delivered:
+    kubectl -n telemetry exec svc/alloy -- gateway problems
+
 To list the cluster's members through the same port-forward:
     curl -s http://localhost:12345/api/v0/web/peers
 
 The remote_write receiver needs an out-of-order window that is longer than its longest outage. Without one, it rejects
 part of the backlog after scaling or a restart, and those samples go to quarantine. In Prometheus' configuration:
     storage: { tsdb: { out_of_order_time_window: 1h } }
+
+No alert is installed, so nobody is notified when collection fails or records are lost. With the Prometheus Operator, set
+rules.enabled=true. Otherwise add the chart's file files/rules/bulkhead.yaml to the rules of your Prometheus.
 ---
 # templates/check.yaml
 apiVersion: v1

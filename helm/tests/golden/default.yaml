@@ -9,6 +9,9 @@ To open the web UI:
 The web UI is not accessible, because its token exists only on the volume. Create a Secret with the keys cluster-key and
 page-token, and set existingSecret to its name.
 
+To list what is not collected or delivered:
+    kubectl -n telemetry exec svc/bulkhead -- gateway problems
+
 Clustering is disabled. Each replica scrapes all targets, and a replica that leaves does not hand over its backlog.
 
 The node agents read the nodes' logs and processes, which requires the Pod Security level `privileged`:
@@ -18,6 +21,9 @@ If a node cannot be profiled, its probe logs the reason:
 Ubuntu nodes deliver no profiles until you set collector.perfEventParanoid=2.
 
 No destination is configured in `send`. Received data is shown in the web UI for a few minutes, but is not forwarded.
+
+No alert is installed, so nobody is notified when collection fails or records are lost. With the Prometheus Operator, set
+rules.enabled=true. Otherwise add the chart's file files/rules/bulkhead.yaml to the rules of your Prometheus.
 
 global.imageRegistry is not set, so the nodes must already have bulkhead-gateway:0.6.0 and bulkhead-probe:0.6.0.
 ---

@@ -9,9 +9,15 @@ To open the web UI:
 The web UI is not accessible, because its token exists only on the volume. Create a Secret with the keys cluster-key and
 page-token, and set existingSecret to its name.
 
+To list what is not collected or delivered:
+    kubectl -n telemetry exec svc/bulkhead -- gateway problems
+
 Clustering is disabled. Each replica scrapes all targets, and a replica that leaves does not hand over its backlog.
 
 No destination is configured in `send`. Received data is shown in the web UI for a few minutes, but is not forwarded.
+
+No alert is installed, so nobody is notified when collection fails or records are lost. With the Prometheus Operator, set
+rules.enabled=true. Otherwise add the chart's file files/rules/bulkhead.yaml to the rules of your Prometheus.
 
 global.imageRegistry is not set, so the nodes must already have bulkhead-gateway:0.6.0.
 ---

@@ -10,6 +10,9 @@ To open the web UI:
     kubectl -n telemetry port-forward svc/bulkhead 12345:http-metrics
     echo "http://localhost:12345/?token=$(kubectl -n telemetry get secret bulkhead-keys -o jsonpath='{.data.page-token}' | base64 -d)"
 
+To list what is not collected or delivered:
+    kubectl -n telemetry exec svc/bulkhead -- gateway problems
+
 To list the cluster's members through the same port-forward:
     curl -s http://localhost:12345/api/v0/web/peers
 
@@ -19,6 +22,9 @@ If a node cannot be profiled, its probe logs the reason:
     kubectl -n telemetry logs -l app.kubernetes.io/instance=bulkhead,app.kubernetes.io/component=collector -c probe --prefix --tail=-1
 
 No destination is configured in `send`. Received data is shown in the web UI for a few minutes, but is not forwarded.
+
+No alert is installed, so nobody is notified when collection fails or records are lost. With the Prometheus Operator, set
+rules.enabled=true. Otherwise add the chart's file files/rules/bulkhead.yaml to the rules of your Prometheus.
 
 global.imageRegistry is not set, so the nodes must already have bulkhead-gateway:0.6.0 and bulkhead-probe:0.6.0.
 ---

@@ -9,6 +9,9 @@ To open the web UI:
     echo "http://localhost:12345/?token=$(kubectl -n telemetry get secret bulkhead-keys -o jsonpath='{.data.page-token}' | base64 -d)"
 Within the cluster, this token is sent without TLS until you set gateway.config.http.tls.
 
+To list what is not collected or delivered:
+    kubectl -n telemetry exec svc/bulkhead -- gateway problems
+
 To list the cluster's members through the same port-forward:
     curl -s http://localhost:12345/api/v0/web/peers
 
@@ -17,6 +20,9 @@ The node agents read the nodes' logs and processes, which requires the Pod Secur
 If a node cannot be profiled, its probe logs the reason:
     kubectl -n telemetry logs -l app.kubernetes.io/instance=bulkhead,app.kubernetes.io/component=collector -c probe --prefix --tail=-1
 Ubuntu nodes deliver no profiles until you set collector.perfEventParanoid=2.
+
+No alert is installed, so nobody is notified when collection fails or records are lost. With the Prometheus Operator, set
+rules.enabled=true. Otherwise add the chart's file files/rules/bulkhead.yaml to the rules of your Prometheus.
 
 global.imageRegistry is not set, so the nodes must already have bulkhead-gateway:0.6.0 and bulkhead-probe:0.6.0.
 ---

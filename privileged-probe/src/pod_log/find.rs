@@ -95,10 +95,16 @@ impl Walk<'_> {
         let mut names_hash = 0;
         let mut over_limit = 0;
         let mut is_hung = false;
+        let mut has_unmatched = false;
         let root = self.root;
         let result = root.list(dir, |name, entry| {
             names_hash ^= xxh3_64(name);
             let wanted = listing.wants(name);
+            if wanted.is_excluded {
+                self.note_excluded(dir, name, listing);
+            } else if !wanted.file && (!wanted.directory || entry == EntryType::Other) {
+                has_unmatched = true;
+            }
             if wanted.directory && entry != EntryType::Other {
                 if self.scanned.watched.len() + self.pending.len() + self.scanned.refused.len() < FOUND_MAX {
                     self.pending.push(join(dir, name));
@@ -120,7 +126,18 @@ impl Walk<'_> {
                 }
             }
         });
+        if has_unmatched {
+            self.scanned.has_unmatched.insert(self.index);
+        }
         Listed { result, names_hash, over_limit, is_hung }
+    }
+
+    fn note_excluded(&mut self, dir: &[u8], name: &[u8], listing: &Listing<'_>) {
+        // A container whose rotated files are excluded is still wanted.
+        let is_rotated = self.places[self.index].is_pods() && listing.depth == POD_DEPTH && !name.ends_with(b".log");
+        if !is_rotated && self.scanned.excluded.len() < FOUND_MAX {
+            self.scanned.excluded.push((self.index, join(dir, name)));
+        }
     }
 
     /// Adds the problems of a directory to the scan, and has it watched if it could be listed.

@@ -3,6 +3,7 @@
 use super::identity::FileLocation;
 use super::names::{Name, container_log};
 use super::safe_open::Refusal;
+use std::collections::BTreeSet;
 
 /// The maximum number of files in one scan, and also of directories.
 pub(super) const FOUND_MAX: usize = 65_536;
@@ -38,4 +39,8 @@ pub(super) struct ScanResult {
     pub(super) watched: Vec<Name>,
     /// The paths that are not read, each with the reason.
     pub(super) refused: Vec<(Name, Refusal)>,
+    /// The directories and live files that an exclusion covers, up to [`FOUND_MAX`].
+    pub(super) excluded: Vec<Name>,
+    /// The roots in which a name has matched no pattern.
+    pub(super) has_unmatched: BTreeSet<usize>,
 }

@@ -58,6 +58,10 @@ impl Levels {
         Levels { levels, matches_hidden }
     }
 
+    pub(super) fn text(&self) -> Vec<u8> {
+        self.levels.join(&b'/')
+    }
+
     pub(super) fn is_recursive(&self) -> bool {
         self.levels.iter().any(|level| level == ANY_DEPTH)
     }

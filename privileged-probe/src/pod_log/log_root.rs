@@ -8,8 +8,8 @@ use super::found::{FOUND_MAX, FoundFile};
 use super::glob::{LevelSet, Levels};
 use super::identity::{FileLocation, modified_ns};
 use super::names::{container_log, file_name, has_other_compression, join};
-use super::options::{DOCKER, PODS, SetOptions};
-use super::safe_open::{Refusal, Root, reject_reason};
+use super::options::{DOCKER, PODS, PODS_ROOT, SetOptions};
+use super::safe_open::{OpenResult, Refusal, Root, reject_reason};
 use super::shares::{Access, Shares, is_hang};
 use crate::container_mounts::ContainerRoot;
 use std::ffi::OsStr;
@@ -51,6 +51,10 @@ pub(super) struct LogRoot {
     pub(super) root: Option<Root>,
     /// Whether the last attempt to open the directory timed out.
     pub(super) is_hung: bool,
+    /// The error of the last attempt, if it has failed.
+    pub(super) open_error: Option<ErrorKind>,
+    /// Whether it is normal that the directory does not exist.
+    pub(super) is_optional: bool,
     shares: Arc<Shares>,
     /// The access for opening the directory, whose path may lead to a share through a symlink.
     opening: Access,
@@ -61,6 +65,8 @@ pub(super) struct LogRoot {
 pub(super) struct Wanted {
     pub(super) file: bool,
     pub(super) directory: bool,
+    /// Whether only an exclusion keeps it from being wanted.
+    pub(super) is_excluded: bool,
 }
 
 /// A directory with the state of each pattern of its root.
@@ -88,10 +94,9 @@ impl<'a> Listing<'a> {
 
         let path = self.place.absolute(&join(self.dir, name));
         let path = path.as_os_str().as_bytes();
-        Wanted {
-            file: matched.file && !self.excludes_file(path),
-            directory: matched.directory && !exclude.iter().any(|exclusion| exclusion.covers_directory(path)),
-        }
+        let file = matched.file && !self.excludes_file(path);
+        let directory = matched.directory && !exclude.iter().any(|exclusion| exclusion.covers_directory(path));
+        Wanted { file, directory, is_excluded: file != matched.file || directory != matched.directory }
     }
 
     /// Compares a name with the layout of the container runtime, or with the root's patterns. It ignores exclusions.
@@ -129,12 +134,25 @@ impl<'a> Listing<'a> {
     }
 }
 
+/// Opens a file that a scan has found. For a symlink it opens the target, which may be in another place.
+pub(super) fn open_found(places: &[LogRoot], found: &FoundFile) -> OpenResult {
+    let (real_place, real_path) = match &found.target {
+        Some((place, path)) => (*place, path),
+        None => (found.place, &found.path),
+    };
+    let Some(root) = &places[real_place].root else { return Ok(None) };
+    let refuse_hard_links = places[found.place].has_containers();
+    root.open_file(real_path, refuse_hard_links)
+}
+
 impl LogRoot {
     pub(super) fn new(kind: Kind, path: &Path, options: SetOptions, shares: &Arc<Shares>) -> LogRoot {
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         let opening = shares.new_access();
         let shares = shares.clone();
-        LogRoot { kind, options, path, root: None, is_hung: false, shares, opening }
+        // A machine without pods does not have the default root.
+        let is_optional = matches!(kind, Kind::Pods) && path == Path::new(PODS_ROOT);
+        LogRoot { kind, options, path, root: None, is_hung: false, open_error: None, is_optional, shares, opening }
     }
 
     pub(super) fn is_pods(&self) -> bool {
@@ -183,6 +201,7 @@ impl LogRoot {
 
         let opened = access.run(move || Root::open(&path, shares)).flatten();
         self.is_hung = opened.as_ref().is_err_and(is_hang);
+        self.open_error = opened.as_ref().err().map(io::Error::kind);
         match opened {
             Ok(root) => {
                 let is_other = self.root.as_ref().is_none_or(|before| !before.is_same(&root));
@@ -201,6 +220,11 @@ impl LogRoot {
 
     pub(super) fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Returns the first of the root's patterns, or its path if it has none.
+    pub(super) fn first_pattern(&self) -> PathBuf {
+        self.absolute(&self.patterns().first().map(Levels::text).unwrap_or_default())
     }
 
     /// Returns the part of an absolute path below the root, which may be named with or without its symlinks.
@@ -296,16 +320,17 @@ impl LogRoot {
                  narrow the pattern or remove old files"
             ),
             Refusal::TooDeep => format!("only {DEPTH_MAX} levels of directories are searched; add a longer pattern"),
-            Refusal::Binary => "the file does not begin with text; skip it with --exclude".into(),
-            Refusal::Hung => "the file system does not respond; reading continues when it does".into(),
+            Refusal::Binary => "skip it with --exclude".into(),
+            Refusal::Hung => "check the server of the file system; reading continues when it responds".into(),
             Refusal::Compression => {
                 "only gzip compression is supported; rotate with gzip, or exclude these files from the pattern".into()
             }
             Refusal::Denied => "grant read permission to the probe's user or one of its groups".into(),
-            Refusal::HardLink => "a container log must not have hard links; remove the other links".into(),
+            Refusal::HardLink => "remove the other links, or keep the program that makes them from doing so".into(),
             Refusal::Fifo | Refusal::Socket | Refusal::Device | Refusal::Directory => {
-                "only regular files are read".into()
+                "narrow the pattern, or skip the path with --exclude".into()
             }
+            Refusal::Unreadable => "see the probe's process log for the error, and check the disk".into(),
             Refusal::Other => "the probe retries every few seconds; check the open file limit and the disk".into(),
         }
     }

@@ -31,6 +31,7 @@ mod safe_open;
 mod sent_tails;
 mod shares;
 mod sink;
+mod skipped;
 mod tailed;
 #[cfg(test)]
 mod tests;
@@ -43,7 +44,7 @@ pub use sink::LogSink;
 
 use crate::parser_sandbox::Sandbox;
 use glob::Glob;
-use ipc::Count;
+use ipc::{Count, SkippedPaths};
 use log_root::{Kind, LogRoot};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -51,6 +52,7 @@ use now::Now;
 use open_files::{Counts, FILES_MAX, OpenFiles};
 use positions::{Positions, Unsaved};
 use shares::Shares;
+use skipped::Skipped;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -97,7 +99,12 @@ impl LogTailer {
     /// This starts threads, so call it after capabilities are dropped and before the seccomp filter is installed.
     pub fn open(options: &Options, sandbox: Arc<dyn Sandbox>) -> Result<LogTailer, LogsError> {
         let shares = Shares::start().map_err(LogsError::Threads)?;
-        let roots = open_configured_roots(options, &shares)?;
+        let mut roots = configured_roots(options, &shares)?;
+        for root in &mut roots {
+            if let Err(error) = root.open() {
+                warn_about_root(root, &error);
+            }
+        }
 
         let (mut positions, warning) = Positions::load(&options.state, unix_seconds());
         if let Some(warning) = warning {
@@ -169,6 +176,11 @@ impl LogTailer {
         // Before the first scan, the status would report that no bytes wait.
         if is_full_poll {
             self.update_status(sink);
+        }
+        if timers.report.is_due(now, SCAN_INTERVAL_MS) {
+            timers.report.record_run(now);
+            let mut report = Some(self.files.report(now));
+            sink.status(&mut |status| status.files = report.take());
         }
 
         has_more_work |= self.save_if_due(timers, now, intervals.save);
@@ -304,8 +316,32 @@ impl LogTailer {
     }
 }
 
-/// Returns the roots of all sets, and opens those that exist.
-fn open_configured_roots(options: &Options, shares: &Arc<Shares>) -> Result<Vec<LogRoot>, LogsError> {
+/// Scans the roots once, and returns what a probe with the rights of this process would skip. It reads no file, so it
+/// does not find those that are not text.
+pub fn skipped_paths(options: &Options) -> Result<Vec<SkippedPaths>, LogsError> {
+    let shares = Shares::start().map_err(LogsError::Threads)?;
+    let mut roots = configured_roots(options, &shares)?;
+    for root in &mut roots {
+        // The root keeps its error.
+        let _ = root.open();
+    }
+
+    let scanned = find::scan(&roots);
+    let mut skipped = Skipped::default();
+    skipped.add_roots(&roots, &skipped::unmatched_roots(&roots, &scanned));
+    for ((index, path), why) in &scanned.refused {
+        skipped.add_refused(&roots[*index], path, *why, 0);
+    }
+    for found in &scanned.files {
+        if let Err(why) = log_root::open_found(&roots, found) {
+            skipped.add_refused(&roots[found.place], &found.path, why, found.len);
+        }
+    }
+    Ok(skipped.into_entries())
+}
+
+/// Returns the roots of all sets.
+fn configured_roots(options: &Options, shares: &Arc<Shares>) -> Result<Vec<LogRoot>, LogsError> {
     let mut roots: Vec<LogRoot> =
         options.roots.iter().map(|path| new_root(Kind::Pods, path, PODS, options, shares)).collect();
     if roots.is_empty() {
@@ -315,39 +351,28 @@ fn open_configured_roots(options: &Options, shares: &Arc<Shares>) -> Result<Vec<
         roots.push(new_root(Kind::Docker(container_root.clone()), &container_root.path, DOCKER, options, shares));
     }
 
-    let optional_indexes = add_files_roots(&mut roots, options, shares)?;
+    add_files_roots(&mut roots, options, shares)?;
     roots.extend(options.link_roots.iter().map(|path| new_root(Kind::Links, path, "", options, shares)));
-
-    for (index, root) in roots.iter_mut().enumerate() {
-        if let Err(error) = root.open()
-            && !optional_indexes.contains(&index)
-        {
-            warn_about_root(root, &error);
-        }
-    }
     Ok(roots)
 }
 
-/// Adds the roots of the `--files` patterns. Returns the indexes of those that are not expected to exist, because they
-/// take the braces of a pattern literally.
-fn add_files_roots(roots: &mut Vec<LogRoot>, options: &Options, shares: &Arc<Shares>) -> Result<Vec<usize>, LogsError> {
-    let mut optional_indexes = Vec::new();
+/// Adds the roots of the `--files` patterns. Those that take the braces of a pattern literally are optional.
+fn add_files_roots(roots: &mut Vec<LogRoot>, options: &Options, shares: &Arc<Shares>) -> Result<(), LogsError> {
     for (name, pattern) in &options.files {
         for Glob { root, levels, has_literal_braces } in parse_files_option(name, pattern)? {
             // The patterns of one set that begin in the same directory share a root.
             match roots.iter_mut().find(|known| known.set() == Some(name) && known.path() == root) {
                 Some(LogRoot { kind: Kind::Files { patterns, .. }, .. }) => patterns.push(levels),
                 _ => {
-                    if has_literal_braces {
-                        optional_indexes.push(roots.len());
-                    }
                     let kind = Kind::Files { name: name.clone(), patterns: vec![levels] };
-                    roots.push(new_root(kind, &root, name, options, shares));
+                    let mut root = new_root(kind, &root, name, options, shares);
+                    root.is_optional = has_literal_braces;
+                    roots.push(root);
                 }
             }
         }
     }
-    Ok(optional_indexes)
+    Ok(())
 }
 
 fn new_root(kind: Kind, path: &Path, set: &str, options: &Options, shares: &Arc<Shares>) -> LogRoot {
@@ -365,8 +390,7 @@ fn parse_files_option(name: &str, pattern: &str) -> Result<Vec<Glob>, LogsError>
 
 fn warn_about_root(log_root: &LogRoot, error: &std::io::Error) {
     let is_missing = error.kind() == std::io::ErrorKind::NotFound;
-    // A missing default root only means that the machine has no pods yet.
-    if is_missing && log_root.path() == Path::new(PODS_ROOT) {
+    if is_missing && log_root.is_optional {
         return;
     }
 
@@ -383,6 +407,7 @@ struct Timers {
     full_poll: LastRun,
     save: LastRun,
     written: LastRun,
+    report: LastRun,
     /// The number of bytes that had been read at the last save.
     saved_at_bytes: u64,
 }

@@ -45,6 +45,8 @@ pub(super) enum Refusal {
     TooDeep,
     /// A directory exceeds the limit of a scan by this many entries.
     TooMany(usize),
+    /// Reading the open file has failed.
+    Unreadable,
     /// The file disappeared, or the system returned another error.
     Other,
 }
@@ -66,7 +68,26 @@ impl Refusal {
             Refusal::Hung => "not_responding",
             Refusal::TooDeep => "too_deep",
             Refusal::TooMany(_) => "too_many",
+            Refusal::Unreadable => "unreadable",
             Refusal::Other => "other",
+        }
+    }
+
+    /// Returns the reason for the operator, phrased to follow "because".
+    pub(super) const fn explanation(self) -> &'static str {
+        match self {
+            Refusal::Link => "its path has a symlink",
+            Refusal::Fifo | Refusal::Socket | Refusal::Device | Refusal::Directory => "it is not a regular file",
+            Refusal::HardLink => "it is a container's log that has a hard link",
+            Refusal::Outside => "it leads out of its directory",
+            Refusal::Denied => "permission is denied",
+            Refusal::Compression => "its compression is not supported",
+            Refusal::Binary => "it does not begin with text",
+            Refusal::Hung => "its file system does not respond",
+            Refusal::TooDeep => "it is nested too deeply",
+            Refusal::TooMany(_) => "it has too many entries",
+            Refusal::Unreadable => "reading it has failed",
+            Refusal::Other => "it cannot be opened",
         }
     }
 }
@@ -186,7 +207,7 @@ impl Root {
     }
 }
 
-type OpenResult = Result<Option<(GuardedFile, Metadata)>, Refusal>;
+pub(super) type OpenResult = Result<Option<(GuardedFile, Metadata)>, Refusal>;
 
 fn resolve(root: &OwnedFd, path: &[u8], flags: OFlag) -> Result<OwnedFd, Errno> {
     let resolve = ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS | ResolveFlag::RESOLVE_NO_MAGICLINKS;

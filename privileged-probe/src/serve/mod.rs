@@ -120,10 +120,15 @@ impl SocketServer {
     }
 }
 
-/// Returns the current status, including the process's own resource use.
+/// Returns the current status, including the process's own resource use. Each report of the files is returned once.
 pub(crate) fn status(outbox: &Outbox) -> ipc::Status {
-    outbox.status(process_status::update);
+    let mut files = None;
+    outbox.status(|status| {
+        process_status::update(status);
+        files = status.files.take();
+    });
     let mut status = outbox.snapshot();
+    status.files = files;
     status.at_ns = process_status::unix_ns();
     status
 }

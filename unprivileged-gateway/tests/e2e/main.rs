@@ -42,6 +42,7 @@ mod orphans;
 mod otlp_series;
 mod pod_metadata;
 mod probe;
+mod problems;
 mod process;
 mod profiles;
 mod prometheus;

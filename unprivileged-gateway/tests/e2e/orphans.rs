@@ -1,6 +1,7 @@
 //! Tests that a stopped or killed member's backlog is reported as an orphaned WAL until the member returns, and that a
-//! member without a backlog is not reported.
+//! member without a backlog is not reported. The backlog of an ephemeral member is reported as lost.
 
+use crate::problems::{listed, wait_for_problem};
 use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::{Load, sink};
@@ -104,4 +105,38 @@ async fn a_member_that_has_handed_over_is_not_reported_by_one_that_was_down_mean
     let _back = away.start();
     eventually("the stale backlog entry is corrected", TIMEOUT, || remembered() == Some(0));
     assert_eq!((orphaned(&away, "leaves"), orphaned(&stays, "leaves")), (None, None));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn the_backlog_of_an_ephemeral_member_is_listed_as_lost_until_its_disk_returns() {
+    let _guard = shared().await;
+    let (_sink, [mut stays, mut evicted]) = cluster(["stays", "evicted"]).await;
+    let key = stays.scratch.path().join("key");
+    std::fs::write(&key, "k".repeat(32)).expect("write the key");
+    for member in [&mut stays, &mut evicted] {
+        member.extra = member.extra.replace("join:", &format!("key_file: {}, join:", key.display()));
+    }
+    evicted.storage_more = "ephemeral: true".into();
+    let (observer, to_kill) = (stays.start(), evicted.start());
+    wait_for_members(&stays, 2);
+    send(&evicted, 300).await;
+    wait_for_problem(&stays, "destination_down", "loki/logs");
+    to_kill.kill();
+
+    // Its replacement has the same name, but an empty disk.
+    let disk = evicted.scratch.path().join("first-disk");
+    std::fs::rename(&evicted.storage, &disk).expect("move the directory");
+    let replacement = evicted.start();
+    let lost = wait_for_problem(&stays, "backlog_lost", "evicted");
+    assert_eq!(lost["cost"], serde_json::json!({ "amount": 300, "unit": "records lost" }));
+    assert!(stays.metric("bulkhead_fleet_lost_backlog_bytes", "node=\"evicted\"").is_some_and(|bytes| bytes > 0.0));
+
+    assert!(replacement.terminate().0.success() && observer.terminate().0.success());
+    let _observer = stays.start();
+    assert_eq!(listed(&stays, "backlog_lost"), [lost], "the loss should survive a restart");
+
+    evicted.storage = disk;
+    let _returned = evicted.start();
+    eventually("the loss is no longer listed", TIMEOUT, || listed(&stays, "backlog_lost").is_empty());
 }

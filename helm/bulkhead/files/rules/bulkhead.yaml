@@ -300,6 +300,19 @@ groups:
           runbook: docs/runbook/TailSamplingBehind.md
   - name: bulkhead_collecting
     rules:
+      # These are the kinds of problems that have no alert of their own, and that a stranger cannot cause.
+      - alert: CollectionIncomplete
+        expr: >-
+          bulkhead_problems{kind=~"restart_needed|credential_unusable|node_failing|cluster_incomplete"} > 0
+          or bulkhead_problems{kind=~"probe_stalled|source_inactive|journal_unreadable|container_unread"} > 0
+          or bulkhead_problems{kind=~"pattern_unmatched|file_skipped|file_damaged|annotation_ignored"} > 0
+          or bulkhead_problems{kind=~"kubernetes_failing|job_unusable|job_without_targets"} > 0
+          or bulkhead_problems{kind=~"target_down|metrics_incomplete"} > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} does not collect everything that is configured ({{ $labels.kind }})."
+          runbook: docs/runbook/CollectionIncomplete.md
       - alert: ReloadFailed
         expr: alloy_config_last_load_successful == 0
         for: 5m

@@ -12,14 +12,16 @@
 //! after a later scan has *confirmed* the order, which is when the counter `self.scans` has passed `file.scan`. A file
 //! that is opened after scan 7 has `scan` 7, and is read after scan 8.
 
-use super::{Inode, Name, OpenFiles};
+use super::{Inode, Name, OpenFiles, Refused};
 use crate::pod_log::compressed::Compressed;
 use crate::pod_log::found::{FoundFile, ScanResult};
 use crate::pod_log::identity::FileLocation;
+use crate::pod_log::log_root::open_found;
 use crate::pod_log::names::{container_log, is_gzip};
 use crate::pod_log::now::Now;
 use crate::pod_log::safe_open::Refusal;
 use crate::pod_log::sink::LogSink;
+use crate::pod_log::skipped::unmatched_roots;
 use crate::pod_log::tailed::TailedFile;
 use std::cmp::Reverse;
 use std::collections::HashSet;
@@ -31,12 +33,15 @@ const ALREADY_CONFIRMED: u64 = 0;
 /// Replaces the size of a closed file that is queued. No file has this size, so the next scan sees a change, and queues
 /// the file again if it is still closed.
 const LEN_WHILE_QUEUED: u64 = u64::MAX;
+const UNKNOWN_SIZE: u64 = 0;
 
 impl OpenFiles {
     pub(in crate::pod_log) fn apply_scan(&mut self, scanned: ScanResult, sink: &dyn LogSink, now: Now) {
         self.scans += 1;
         self.is_scan_stale = false;
         self.note_first_sizes(&scanned);
+        self.unmatched = unmatched_roots(&self.places, &scanned);
+        self.excluded = scanned.excluded;
         let seen = self.apply_found_files(scanned.files, sink, now);
         self.forget_unseen(&seen, sink, now);
 
@@ -47,10 +52,10 @@ impl OpenFiles {
         }
 
         // Forget the refusals of names that are gone, so that they are logged again if they return.
-        let refused: HashSet<&Name> = scanned.refused.iter().map(|(name, _)| name).collect();
-        self.refusals.retain(|(name, _)| refused.contains(name) || self.by_name.contains_key(name));
+        let refused: HashSet<(&Name, &str)> = scanned.refused.iter().map(|(name, why)| (name, why.name())).collect();
+        self.refusals.retain(|(name, why), _| refused.contains(&(name, *why)) || self.by_name.contains_key(name));
         for (name, why) in scanned.refused {
-            self.refuse(name, why);
+            self.refuse(name, why, UNKNOWN_SIZE, now);
         }
     }
 
@@ -160,18 +165,11 @@ impl OpenFiles {
 
     fn open_file(&mut self, found: FoundFile, now: Now) {
         let is_of_container = self.places[found.place].has_containers();
-        // For a symlink, open its target, which may be in another place.
-        let (real_place, real_path) = match &found.target {
-            Some((place, path)) => (*place, path),
-            None => (found.place, &found.path),
-        };
-        let Some(root) = &self.places[real_place].root else { return };
-        let refuse_hard_links = is_of_container;
-        let (file, meta) = match root.open_file(real_path, refuse_hard_links) {
+        let (file, meta) = match open_found(&self.places, &found) {
             Ok(Some(opened)) => opened,
             // The next scan reports a share that hangs.
             Ok(None) | Err(Refusal::Hung) => return self.postpone_later_files(&found),
-            Err(why) => return self.refuse((found.place, found.path), why),
+            Err(why) => return self.refuse((found.place, found.path), why, found.len, now),
         };
 
         let file = TailedFile::new(&found, file, &meta, now.mono);
@@ -248,9 +246,11 @@ impl OpenFiles {
     }
 
     /// Counts and logs a file that is not read, once for each reason.
-    pub(super) fn refuse(&mut self, name: Name, why: Refusal) {
+    pub(super) fn refuse(&mut self, name: Name, why: Refusal, bytes: u64, now: Now) {
         let place = &self.places[name.0];
-        if self.refusals.insert((name.clone(), why.name())) {
+        let key = (name.clone(), why.name());
+        let since = self.refusals.get(&key).map_or(now.mono, |earlier| earlier.since);
+        if self.refusals.insert(key, Refused { why, since, bytes }).is_none() {
             *self.refused.entry(why.name()).or_default() += 1;
             let path = place.absolute(&name.1);
             let remedy = place.remedy(&name.1, why);

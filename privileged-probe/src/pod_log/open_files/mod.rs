@@ -2,8 +2,8 @@
 //!
 //! [`discover`] opens the files that a scan found, [`resume`] decides where to start reading each, and [`send`] queues
 //! their chunks round-robin. [`unacked`] advances the positions. [`skip`] skips old content, [`rest`] holds back a
-//! line that is not finished, [`moved`] follows renamed files, and [`deleted`] limits the space of deleted ones. This
-//! module tracks changes to open files and closes them.
+//! line that is not finished, [`moved`] follows renamed files, and [`deleted`] limits the space of deleted ones.
+//! [`report`] tells the gateway what is read and what is not. This module tracks changes to open files and closes them.
 //!
 //! A container's file is announced only after all its earlier files are closed. A position belongs to at most one open
 //! file, and at most [`FILES_MAX`] files are open. The work per chunk does not depend on the number of files.
@@ -17,6 +17,7 @@
 mod deleted;
 mod discover;
 mod moved;
+mod report;
 mod rest;
 mod resume;
 mod send;
@@ -31,6 +32,7 @@ use super::log_root::LogRoot;
 use super::names::{Name, container_log};
 use super::now::Now;
 use super::positions::Positions;
+use super::safe_open::Refusal;
 use super::shares::is_hang;
 use super::sink::LogSink;
 use super::tailed::{PIECE_BYTES, TailedFile};
@@ -61,6 +63,15 @@ struct ClosedFile {
     len: u64,
     modified: i128,
     key: Option<Id>,
+}
+
+/// A file or directory that is not read.
+struct Refused {
+    why: Refusal,
+    /// The time of the first refusal, in monotonic milliseconds.
+    since: u64,
+    /// The size of the file, or 0 if it is not known.
+    bytes: u64,
 }
 
 pub(super) struct OpenFiles {
@@ -109,8 +120,12 @@ pub(super) struct OpenFiles {
     is_scan_stale: bool,
     /// The number of files that were opened so far, which gives each its `order`.
     opened: u64,
-    /// The refusals of the last scan, kept so that each is logged only once.
-    refusals: HashSet<(Name, &'static str)>,
+    /// The names that are not read, with the name of the reason. Each is logged once.
+    refusals: HashMap<(Name, &'static str), Refused>,
+    /// What the exclusions have covered in the last scan.
+    excluded: Vec<Name>,
+    /// The roots whose patterns have matched nothing in the last scan.
+    unmatched: Vec<usize>,
     pub(super) refused: Counts,
     pub(super) dropped: Counts,
     pub(super) read_bytes: u64,
@@ -151,7 +166,9 @@ impl OpenFiles {
             scans: 0,
             is_scan_stale: false,
             opened: 0,
-            refusals: HashSet::new(),
+            refusals: HashMap::new(),
+            excluded: Vec::new(),
+            unmatched: Vec::new(),
             refused: Counts::new(),
             dropped: Counts::new(),
             read_bytes: 0,
@@ -256,7 +273,10 @@ impl OpenFiles {
         let Some(file) = self.open.get(&inode) else { return };
         let path = self.places[file.place].absolute(&file.path);
         tracing::warn!(?path, %error, "cannot read a log file; retrying when it changes or the probe restarts");
-        *self.refused.entry("unreadable").or_default() += 1;
+        let why = Refusal::Unreadable;
+        *self.refused.entry(why.name()).or_default() += 1;
+        let refused = Refused { why, since: now.mono, bytes: file.unread() };
+        self.refusals.entry(((file.place, file.path.clone()), why.name())).or_insert(refused);
         self.close_file(inode, ipc::UNREADABLE, false, sink, now);
     }
 

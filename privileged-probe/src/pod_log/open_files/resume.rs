@@ -291,7 +291,8 @@ impl OpenFiles {
         if head.is_binary && self.places[file.place].is_plain() {
             let name = (file.place, file.path.clone());
             self.positions.first_sizes.remove(&file.location.id(b""));
-            self.refuse(name, Refusal::Binary);
+            let bytes = file.len;
+            self.refuse(name, Refusal::Binary, bytes, now);
             self.release(inode, None, now);
             return Ok(None);
         }

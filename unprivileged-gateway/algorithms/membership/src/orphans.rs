@@ -4,6 +4,11 @@
 //! catches up. A backlog is orphaned when its member has declared that it leaves it behind, or has been absent for some
 //! time. It is cleared when the member returns.
 //!
+//! The volume of an ephemeral member, a node agent or an edge may go away with its node, and another disk may then use
+//! the same name. So such a *disk* has an entry under a name of its own, `NODE@DISK`, which is never a member. Its
+//! reports are numbered with their time. The backlog is *lost* when they cease, and is forgotten a day later. Earlier
+//! versions take such an entry for a member that they have not met, and relay it.
+//!
 //! Invariant: of two reports about a member, the later one by incarnation and number wins. A member that is present
 //! overrides that order, since clocks may go backwards. Limitations: a member that reached no other is not listed, the
 //! figures of one that crashed are seconds old, and a partitioned member cannot be distinguished from a dead one.
@@ -21,7 +26,15 @@ pub const ORPHANS_MAX: usize = 1_000;
 /// names.
 const RELAYED_MAX: usize = 5;
 
-/// The size of a member's backlog on a persistent disk.
+/// The number of hexadecimal digits of a disk's ID in the name of its entry.
+const DISK_DIGITS: usize = 12;
+/// A member reports its disk every 5 s, and a container that restarts keeps the disk.
+const LOST_AFTER: Duration = Duration::from_secs(30);
+const LOST_FOR_MS: u64 = 24 * 3_600_000;
+/// Two times of one report differ by less than this, although they were computed at different moments.
+const SAME_REPORT_MS: u64 = 2_000;
+
+/// The size of the backlog of a member or a disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BacklogReport {
     pub member: Name,
@@ -36,6 +49,19 @@ pub struct BacklogReport {
 impl BacklogReport {
     /// The number of the report in which a member declares that it leaves this backlog behind.
     pub const DECLARED: u64 = u64::MAX;
+
+    /// Returns the report about a disk that may go away with its node. `disk` is its ID in hexadecimal digits.
+    pub fn of_disk(node: &str, disk: &str, at_ms: u64, records: u64, bytes: u64) -> BacklogReport {
+        let node = &node[..node.floor_char_boundary(NAME_BYTES_MAX - 1 - DISK_DIGITS)];
+        let member = format!("{node}@{disk:0>DISK_DIGITS$.DISK_DIGITS$}").into();
+        BacklogReport { member, incarnation: 0, number: at_ms, records, bytes }
+    }
+
+    /// Returns the name of the node, if this is a report of [`BacklogReport::of_disk`].
+    pub fn node_of_disk(&self) -> Option<&str> {
+        let (node, disk) = self.member.rsplit_once('@')?;
+        (self.incarnation == 0 && disk.len() == DISK_DIGITS).then_some(node)
+    }
 
     fn order(&self) -> (u64, u64) {
         (self.incarnation, self.number)
@@ -81,11 +107,19 @@ struct BacklogEntry {
     /// The start of the absence, on the caller's clock. It is reset by a restart, since this node has yet to contact
     /// the others.
     absent_since: Option<Duration>,
+    /// Whether this is a disk whose node is already known to be silent.
+    is_silent: bool,
 }
 
 impl From<BacklogReport> for BacklogEntry {
     fn from(report: BacklogReport) -> BacklogEntry {
-        BacklogEntry { known: KnownBacklog { report, since_ms: 0, is_orphaned: false }, absent_since: None }
+        BacklogEntry::new(KnownBacklog { report, since_ms: 0, is_orphaned: false })
+    }
+}
+
+impl BacklogEntry {
+    fn new(known: KnownBacklog) -> BacklogEntry {
+        BacklogEntry { known, absent_since: None, is_silent: false }
     }
 }
 
@@ -104,7 +138,7 @@ pub struct OrphanedLogs {
 impl OrphanedLogs {
     /// Restores the list from the result of [`OrphanedLogs::known`] before a restart.
     pub fn restore(known: impl IntoIterator<Item = KnownBacklog>) -> OrphanedLogs {
-        let entry = |known: KnownBacklog| (known.report.member.clone(), BacklogEntry { known, absent_since: None });
+        let entry = |known: KnownBacklog| (known.report.member.clone(), BacklogEntry::new(known));
         OrphanedLogs { entries: known.into_iter().take(ORPHANS_MAX).map(entry).collect(), ..OrphanedLogs::default() }
     }
 
@@ -147,6 +181,34 @@ impl OrphanedLogs {
         self.insert(BacklogReport { number: BacklogReport::DECLARED, ..report });
     }
 
+    /// Applies the current backlog of a disk, which overrides all other reports. Returns the report as it is stored.
+    pub fn refresh_disk(&mut self, mut report: BacklogReport) -> BacklogReport {
+        if let Some(entry) = self.entries.get(&report.member) {
+            report.number = report.number.max(entry.known.report.number.saturating_add(1));
+        }
+        self.insert(report.clone());
+        report
+    }
+
+    /// Applies the last report about a disk whose node has fallen silent, so that the next tick finds it lost.
+    pub fn lose_disk(&mut self, report: BacklogReport) {
+        let known = self.entries.get(&report.member).map(|entry| entry.known.report.number);
+        if known.is_some_and(|known| report.number <= known.saturating_add(SAME_REPORT_MS)) {
+            return;
+        }
+
+        let name = report.member.clone();
+        self.insert(report);
+        if let Some(entry) = self.entries.get_mut(&name) {
+            entry.is_silent = true;
+        }
+    }
+
+    /// Whether a member or a disk of this name has a backlog.
+    pub fn has_backlog(&self, name: &str) -> bool {
+        self.entries.get(name).is_some_and(|entry| entry.known.report.records > 0)
+    }
+
     /// Inserts a report. If the list is full, the oldest absent member without a backlog is evicted.
     fn insert(&mut self, report: BacklogReport) {
         if self.entries.len() >= ORPHANS_MAX && !self.entries.contains_key(&report.member) {
@@ -163,17 +225,29 @@ impl OrphanedLogs {
 
     /// Tracks absent members, and returns the backlogs that have become orphaned. Call it about every second.
     pub fn tick(&mut self, now: Duration, now_ms: u64, orphaned_after: Duration) -> Vec<BacklogReport> {
+        let is_expired = |report: &BacklogReport| {
+            report.node_of_disk().is_some() && now_ms.saturating_sub(report.number) >= LOST_FOR_MS
+        };
+        self.entries.retain(|_, entry| !is_expired(&entry.known.report));
+
         let mut orphaned = Vec::new();
-        for (member, BacklogEntry { known, absent_since }) in &mut self.entries {
+        for (member, BacklogEntry { known, absent_since, is_silent }) in &mut self.entries {
             let is_declared = known.report.number == BacklogReport::DECLARED;
             if known.report.records == 0 || known.is_orphaned || (self.present.contains_key(member) && !is_declared) {
                 continue;
             }
-            if known.since_ms == 0 {
-                known.since_ms = now_ms;
+
+            let absent_for = now.saturating_sub(*absent_since.get_or_insert(now));
+            if known.report.node_of_disk().is_some() {
+                known.is_orphaned = *is_silent || absent_for >= LOST_AFTER;
+                known.since_ms = if known.is_orphaned { known.report.number } else { 0 };
+            } else {
+                known.is_orphaned = is_declared || absent_for >= orphaned_after;
+                if known.since_ms == 0 {
+                    known.since_ms = now_ms;
+                }
             }
-            if is_declared || now.saturating_sub(*absent_since.get_or_insert(now)) >= orphaned_after {
-                known.is_orphaned = true;
+            if known.is_orphaned {
                 orphaned.push(known.report.clone());
             }
         }
@@ -181,14 +255,20 @@ impl OrphanedLogs {
     }
 
     /// Returns the reports to relay with this node's next report: corrections first, then the backlogs of absent
-    /// members in turn.
-    pub fn take_relayed(&mut self) -> Vec<BacklogReport> {
-        let corrected = std::iter::from_fn(|| self.corrections.pop_first()).take(RELAYED_MAX);
+    /// members and of lost disks in turn. `own` is the number of this node's own reports in the packet.
+    pub fn take_relayed(&mut self, own: usize) -> Vec<BacklogReport> {
+        let room = (1 + RELAYED_MAX).saturating_sub(own);
+        let corrected = std::iter::from_fn(|| self.corrections.pop_first()).take(room);
         let mut relayed: Vec<&BacklogReport> =
             corrected.filter_map(|member| self.entries.get(&member)).map(|entry| &entry.known.report).collect();
-        let reports = self.entries.values().map(|entry| &entry.known.report);
-        let absent: Vec<_> = reports.filter(|one| one.records > 0 && !self.present.contains_key(&one.member)).collect();
-        for _ in 0..absent.len().min(RELAYED_MAX - relayed.len()) {
+
+        let is_absent = |known: &KnownBacklog| match known.report.node_of_disk() {
+            Some(_) => known.is_orphaned,
+            None => known.report.records > 0 && !self.present.contains_key(&known.report.member),
+        };
+        let known = self.entries.values().map(|entry| &entry.known);
+        let absent: Vec<_> = known.filter(|known| is_absent(known)).map(|known| &known.report).collect();
+        for _ in 0..absent.len().min(room - relayed.len()) {
             self.turn = (self.turn + 1) % absent.len();
             relayed.push(absent[self.turn]);
         }
@@ -283,15 +363,37 @@ mod tests {
         stayed.receive(report("handed-over", 40, 2, 0));
         stayed.receive(report("crashed", 50, 1, 3));
         let mut away = OrphanedLogs::restore(away.known().cloned());
-        for report in away.take_relayed() {
+        for report in away.take_relayed(1) {
             stayed.receive(report);
         }
-        for report in stayed.take_relayed() {
+        for report in stayed.take_relayed(1) {
             away.receive(report);
         }
         for list in [&mut away, &mut stayed] {
             assert_eq!((orphans_at(list, 0), orphans_at(list, 300)), (vec![], vec![("crashed".to_owned(), 3)]));
         }
+    }
+
+    #[test]
+    fn a_disk_is_lost_when_its_reports_cease_and_is_forgotten_after_a_day() {
+        let disk = |id, at_ms, records| BacklogReport::of_disk("a", id, at_ms, records, records);
+        let lost_at = |list: &mut OrphanedLogs, seconds: u64| {
+            list.tick(Duration::from_secs(seconds), seconds * 1000, Duration::from_secs(300));
+            list.orphans().map(|known| (known.report.records, known.since_ms)).collect::<Vec<_>>()
+        };
+        let mut list = OrphanedLogs::default();
+        sees(&mut list, &[("a", 40)]);
+        for seconds in [1, 21, 41] {
+            list.receive(disk("d1", seconds * 1000, 7));
+            assert_eq!(lost_at(&mut list, seconds), []);
+        }
+        assert_eq!(list.take_relayed(1), [], "a disk that reports needs no relay");
+
+        list.receive(disk("d2", 50_000, 0));
+        assert_eq!(lost_at(&mut list, 71), [(7, 41_000)], "another disk of the same member does not end the loss");
+        assert_eq!(list.take_relayed(1), [disk("d1", 41_000, 7)]);
+        assert_eq!(lost_at(&mut list, 40 + LOST_FOR_MS / 1000).len(), 1);
+        assert_eq!(lost_at(&mut list, 41 + LOST_FOR_MS / 1000), []);
     }
 
     #[test]
@@ -306,7 +408,7 @@ mod tests {
         let mut relayed_members = BTreeSet::new();
         for _ in 0..ORPHANS_MAX / RELAYED_MAX {
             let mut body = Vec::new();
-            let reports = [vec![report(&name(0), 1, 1, 1)], list.take_relayed()].concat();
+            let reports = [vec![report(&name(0), 1, 1, 1)], list.take_relayed(1)].concat();
             for report in &reports {
                 report.write(&mut body);
             }

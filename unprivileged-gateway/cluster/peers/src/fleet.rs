@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use store::schedule::Schedule;
 use telemetry::Telemetry;
+use telemetry::problems::{Finding, Kind, Raised};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use url::{Position, Url};
@@ -34,6 +35,9 @@ const ADDRESSES_MAX: usize = 128;
 const RELOAD_CHECK: Duration = Duration::from_millis(250);
 /// The delay before connecting again. It doubles up to the interval of the reports.
 const RECONNECT_MIN: Duration = Duration::from_millis(100);
+
+/// While the replicas are replaced, their name may resolve to old addresses for this long.
+const STALE_ADDRESSES: Duration = Duration::from_secs(45);
 
 /// This node's connections to the gateways of its `fleet` section.
 #[derive(Clone)]
@@ -76,6 +80,7 @@ impl Reporter {
         let Some(fleet) = fleet else { return std::future::pending().await };
         let resolver = DnsResolver::system();
         let mut is_failing = false;
+        let mut _problem = None;
         let mut links: BTreeMap<IpAddr, JoinSet<()>> = BTreeMap::new();
         sleep(FIRST_REPORT_AFTER).await;
         loop {
@@ -97,7 +102,10 @@ impl Reporter {
                 self.post(fleet, &gateways, &addresses).await
             };
 
-            let result = round.await;
+            let results = round.await.unwrap_or_else(|error| vec![Err(error)]);
+            let is_heard = results.iter().any(Result::is_ok);
+            let result: Result<(), String> = results.into_iter().collect();
+            _problem = result.as_ref().err().filter(|_| !is_heard).map(|error| self.raise(error));
             match &result {
                 Err(error) if !is_failing => {
                     tracing::warn!(error, "cannot send the node report; retrying; check the `fleet` section")
@@ -108,6 +116,12 @@ impl Reporter {
             is_failing = result.is_err();
             sleep(NODE_REPORT_INTERVAL).await;
         }
+    }
+
+    fn raise(&self, error: &str) -> Raised {
+        let text = format!("no gateway gets this node's reports: {error}");
+        let finding = Finding::new(Kind::ClusterIncomplete, "fleet", text, "Check `fleet.url` and its token.");
+        self.telemetry.problems().raise(finding.after(STALE_ADDRESSES))
     }
 
     /// Returns the headers and the body of a report.
@@ -122,8 +136,13 @@ impl Reporter {
         Ok((headers, serde_json::to_vec(&report).map_err(|e| e.to_string())?.into()))
     }
 
-    /// Tries all addresses, and returns the first error.
-    async fn post(&self, fleet: &Fleet, gateways: &Gateways, addresses: &[IpAddr]) -> Result<(), String> {
+    /// Returns the result of each address.
+    async fn post(
+        &self,
+        fleet: &Fleet,
+        gateways: &Gateways,
+        addresses: &[IpAddr],
+    ) -> Result<Vec<Result<(), String>>, String> {
         let client = &HttpClient::new(gateways.settings.clone(), ClientOptions::with_timeout(TIMEOUT));
         let (headers, body) = &self.report(fleet)?;
         let post_to = |address: IpAddr| async move {
@@ -133,7 +152,7 @@ impl Reporter {
                 Err(failure) => Err(format!("{address}: {failure}")),
             }
         };
-        join_all(addresses.iter().copied().map(post_to)).await.into_iter().collect()
+        Ok(join_all(addresses.iter().copied().map(post_to)).await)
     }
 
     /// Serves the queries of one gateway, and reconnects until it is dropped.

@@ -1,16 +1,18 @@
-//! Persists and logs the other members' backlogs and orphaned WALs ([`cluster::OrphanedLogs`]).
+//! Persists, logs and lists the backlogs of other members, and those that have gone away with a member, a node agent or
+//! an edge ([`cluster::OrphanedLogs`]).
 //!
 //! If the file cannot be written, the list is lost at exit, and the other members relay it again.
 
 use crate::wire::UndeliveredRest;
 use ::cluster::{BacklogReport, KnownBacklog, Member};
-use api::OrphanedLog;
+use api::{FleetNode, NodeState, OrphanedLog};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use telemetry::unix_ms;
+use telemetry::problems::{Finding, Kind, Observations, Unit};
+use telemetry::{LostBacklogs, unix_ms};
 use wal::{Disk, Durability, RealDisk};
 
 /// The name of the file in `storage.path`.
@@ -19,12 +21,19 @@ const FILE: &str = "backlogs.json";
 const DECLARED_FILE: &str = "orphans.json";
 /// The minimum interval between writes of the backlogs of live members, which change constantly.
 const SAVE_EVERY: Duration = Duration::from_secs(30);
+/// Younger records were only in flight when a node reported them, and are no backlog.
+const BACKLOG_MS_MIN: u64 = 5_000;
+/// A node that has been silent for longer was noted before, and its entry may have expired.
+const NOTED_WITHIN_MS: u64 = 3_600_000;
 
 /// An entry of the file.
 #[derive(Serialize, Deserialize)]
 struct StoredBacklog {
-    #[serde(flatten)]
-    backlog: OrphanedLog,
+    /// See [`BacklogReport::member`].
+    node: String,
+    records: u64,
+    bytes: u64,
+    since_ms: u64,
     /// See [`BacklogReport::incarnation`].
     #[serde(default)]
     life: u64,
@@ -35,8 +44,8 @@ struct StoredBacklog {
 }
 
 impl From<StoredBacklog> for KnownBacklog {
-    fn from(StoredBacklog { backlog, life, number, is_orphaned }: StoredBacklog) -> KnownBacklog {
-        let OrphanedLog { node, records, bytes, since_ms } = backlog;
+    fn from(stored: StoredBacklog) -> KnownBacklog {
+        let StoredBacklog { node, records, bytes, since_ms, life, number, is_orphaned } = stored;
         let number = number.unwrap_or(BacklogReport::DECLARED);
         let report = BacklogReport { member: node.into(), incarnation: life, number, records, bytes };
         KnownBacklog { report, since_ms, is_orphaned }
@@ -45,15 +54,19 @@ impl From<StoredBacklog> for KnownBacklog {
 
 impl From<&KnownBacklog> for StoredBacklog {
     fn from(KnownBacklog { report, since_ms, is_orphaned }: &KnownBacklog) -> StoredBacklog {
-        let node = report.member.to_string();
-        let records = report.records;
-        let bytes = report.bytes;
-        let backlog = OrphanedLog { node, records, bytes, since_ms: *since_ms };
-        StoredBacklog { backlog, life: report.incarnation, number: Some(report.number), is_orphaned: *is_orphaned }
+        StoredBacklog {
+            node: report.member.to_string(),
+            records: report.records,
+            bytes: report.bytes,
+            since_ms: *since_ms,
+            life: report.incarnation,
+            number: Some(report.number),
+            is_orphaned: *is_orphaned,
+        }
     }
 }
 
-/// The known backlogs of other members. It is cheap to clone.
+/// The known backlogs of other nodes. It is cheap to clone.
 #[derive(Clone, Debug)]
 pub struct OrphanedLogs(Arc<Inner>);
 
@@ -71,6 +84,7 @@ struct Backlogs {
     /// The content and time of the last attempt to write the file.
     saved: Vec<KnownBacklog>,
     saved_at: Instant,
+    lost_total: u64,
 }
 
 impl OrphanedLogs {
@@ -80,7 +94,7 @@ impl OrphanedLogs {
         let lines = [FILE, DECLARED_FILE].into_iter().filter_map(read).flatten();
         let list = ::cluster::OrphanedLogs::restore(lines.map(KnownBacklog::from));
         let origin = Instant::now();
-        let state = Mutex::new(Backlogs { list, saved: Vec::new(), saved_at: origin });
+        let state = Mutex::new(Backlogs { list, saved: Vec::new(), saved_at: origin, lost_total: 0 });
         OrphanedLogs(Arc::new(Inner { directory: storage.to_owned(), orphaned_after, origin, state }))
     }
 
@@ -109,22 +123,54 @@ impl OrphanedLogs {
         self.tick();
     }
 
-    pub(crate) fn take_relayed(&self) -> Vec<BacklogReport> {
-        self.0.state.lock().list.take_relayed()
+    pub(crate) fn take_relayed(&self, own: usize) -> Vec<BacklogReport> {
+        self.0.state.lock().list.take_relayed(own)
+    }
+
+    /// Records the backlog of this member's ephemeral disk, and returns the report for the other members.
+    pub(crate) fn refresh_disk(&self, report: BacklogReport) -> BacklogReport {
+        self.0.state.lock().list.refresh_disk(report)
+    }
+
+    /// Notes the node agents and edges that have fallen silent with a backlog, and those that have returned.
+    pub fn follow_fleet(&self, nodes: &[FleetNode], now_ms: u64) {
+        let mut state = self.0.state.lock();
+        let has_losses = state.list.known().any(|known| known.report.records > 0);
+        for FleetNode { id, state: node_state, report, report_age_ms, .. } in nodes {
+            let at_ms = now_ms.saturating_sub(*report_age_ms);
+            let of_disk = |records, bytes| BacklogReport::of_disk(&report.name, id, at_ms, records, bytes);
+            if *node_state != NodeState::Silent {
+                if has_losses && state.list.has_backlog(&of_disk(0, 0).member) {
+                    state.list.refresh_disk(of_disk(0, 0));
+                }
+            } else if report.lag_ms >= BACKLOG_MS_MIN && *report_age_ms < NOTED_WITHIN_MS {
+                // An earlier version reports only the bytes.
+                state.list.lose_disk(of_disk(report.waiting_records.max(1), report.waiting_bytes));
+            }
+        }
+        drop(state);
+        self.tick();
     }
 
     /// Logs new orphans, and writes the file if the missing members have changed or a write is due.
     pub(crate) fn tick(&self) {
         let mut state = self.0.state.lock();
         let orphaned = state.list.tick(self.0.origin.elapsed(), unix_ms(), self.0.orphaned_after);
-        for BacklogReport { member, records, bytes, .. } in orphaned {
-            tracing::error!(
-                node = &*member,
-                records,
-                bytes,
-                "a member has left with undelivered records; they remain on its volume until a member with the same \
-                 name starts on it"
-            );
+        for report in orphaned {
+            let BacklogReport { records, bytes, .. } = report;
+            if let Some(node) = report.node_of_disk() {
+                state.lost_total += 1;
+                let message = "a node has fallen silent with a backlog, which is lost unless its disk returns";
+                tracing::error!(node, records, bytes, "{message}");
+            } else {
+                tracing::error!(
+                    node = &*report.member,
+                    records,
+                    bytes,
+                    "a member has left with undelivered records; they remain on its volume until a member with the \
+                     same name starts on it"
+                );
+            }
         }
         let is_missed = |known: &&KnownBacklog| known.since_ms != 0;
         let is_same = state.list.known().filter(is_missed).eq(state.saved.iter().filter(is_missed));
@@ -135,7 +181,27 @@ impl OrphanedLogs {
     }
 
     pub fn all(&self) -> Vec<OrphanedLog> {
-        self.0.state.lock().list.orphans().map(|known| StoredBacklog::from(known).backlog).collect()
+        self.0.state.lock().list.orphans().map(shown).collect()
+    }
+
+    pub fn lost(&self) -> LostBacklogs {
+        let listed = self.all().into_iter().filter(|orphan| orphan.is_lost).collect();
+        LostBacklogs { listed, total: self.0.state.lock().lost_total }
+    }
+
+    pub fn observe(&self, observed: &mut Observations) {
+        for OrphanedLog { node, records, since_ms, is_lost, .. } in self.all() {
+            let finding = if is_lost {
+                let text = "it has gone away with a backlog, which is lost unless its disk returns";
+                let remedy = "If the node still exists, start its gateway. Repair the destination of those records.";
+                Finding::new(Kind::BacklogLost, &node, text, remedy).costing(records, Unit::RecordsLost)
+            } else {
+                let text = "it has left the cluster with a backlog, which remains on its volume";
+                let remedy = "Start a member with the same name on that volume.";
+                Finding::new(Kind::BacklogOrphaned, &node, text, remedy).costing(records, Unit::RecordsWaiting)
+            };
+            observed.add(finding.on_node(&node).since(since_ms));
+        }
     }
 
     /// Writes the file. A failure is only logged, because the WAL reports a failing disk.
@@ -161,6 +227,16 @@ impl OrphanedLogs {
     }
 }
 
+fn shown(KnownBacklog { report, since_ms, .. }: &KnownBacklog) -> OrphanedLog {
+    OrphanedLog {
+        node: report.node_of_disk().unwrap_or(&report.member).to_owned(),
+        records: report.records,
+        bytes: report.bytes,
+        since_ms: *since_ms,
+        is_lost: report.node_of_disk().is_some(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -183,6 +259,30 @@ mod tests {
         assert_eq!(listed(directory.path(), HOUR), both[..1]);
         assert_eq!(listed(directory.path(), Duration::ZERO), both);
         assert_eq!(listed(directory.path(), HOUR), both, "an orphan remains an orphan");
+    }
+
+    #[test]
+    fn a_node_that_falls_silent_with_a_backlog_is_listed_once_and_after_a_restart_until_its_disk_returns() {
+        let directory = tempfile::tempdir().expect("the directory is created");
+        let node = |id: &str, name: &str, state, lag_ms| {
+            let name = name.to_owned();
+            let report = api::NodeReport { name, lag_ms, waiting_records: 4, waiting_bytes: 814, ..Default::default() };
+            FleetNode { id: id.repeat(32), state, report, report_age_ms: 40_000, ..FleetNode::default() }
+        };
+        let silent = [node("a", "spot", NodeState::Silent, 100_000), node("b", "drained", NodeState::Silent, 200)];
+
+        let orphans = OrphanedLogs::open(directory.path(), HOUR);
+        for later_ms in [0, 1] {
+            orphans.follow_fleet(&silent, unix_ms() + later_ms);
+        }
+        assert_eq!(orphans.lost().total, 1);
+        assert_eq!(listed(directory.path(), HOUR), [("spot".to_owned(), 4, 814)]);
+
+        let restarted = OrphanedLogs::open(directory.path(), HOUR);
+        restarted.follow_fleet(&[node("c", "spot", NodeState::Ok, 0)], unix_ms());
+        assert_eq!(restarted.lost().listed.len(), 1, "a new disk with the same name brings nothing back");
+        restarted.follow_fleet(&[node("a", "spot", NodeState::Behind, 100_000)], unix_ms());
+        assert_eq!(listed(directory.path(), HOUR), []);
     }
 
     #[test]

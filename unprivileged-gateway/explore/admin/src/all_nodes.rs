@@ -1,23 +1,25 @@
-//! The part of the status that covers the other members, the collectors and the edges.
+//! The part of the status, and of the list of problems, that covers the other members, the collectors and the edges.
 //!
-//! They are asked only while someone looks at the status, and at most once in [`FRESH_FOR`]. A node that cannot be
-//! asked is judged by its latest report, if it sends any.
+//! They are asked only while someone looks at either, and at most once in [`FRESH_FOR`]. For a node that cannot be
+//! asked, the list in its latest report is used.
 
 use crate::api_error::{ApiError, json};
 use crate::nodes::{Gathering, from_json};
 use crate::outages::{OUTAGES_MAX, keep_latest};
 use crate::parameters::Query;
-use crate::{App, snapshot, status};
+use crate::{App, problems, status};
 use api::parameters::Scope;
-use api::{AllNodes, DestinationStatus, FleetNode, NodeHealth, NodeProblem, NodeState, StatusResponse};
+use api::{
+    AllNodes, DestinationStatus, FleetNode, NodeHealth, NodeProblem, NodeState, Problem, ProblemList, StatusResponse,
+};
 use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use telemetry::fleet::NOTABLE_MS;
+use telemetry::problems::{Finding, Kind, Merged};
 
 pub(super) const PART_PATH: &str = "/api/v1/status/node";
 const FRESH_FOR: Duration = Duration::from_secs(5);
@@ -26,29 +28,60 @@ const SHOWN_FOR: Duration = Duration::from_secs(30);
 const PROBLEMS_MAX: usize = 20;
 const INCIDENTS_MAX: usize = 500;
 const TEXT_BYTES_MAX: usize = 512;
-/// The states of a WAL in which it does not refuse records, and will not soon.
-const HEALTHY_STORAGE: [&str; 2] = ["ok", "warn"];
 
 /// What the other nodes have said last.
 #[derive(Default)]
 pub(super) struct OtherNodes {
-    latest: Mutex<Option<(Instant, AllNodes)>>,
+    latest: Mutex<Option<(Instant, Arc<Answers>)>>,
     /// It is held while the nodes are asked.
     turn: tokio::sync::Mutex<()>,
 }
 
+struct Answers {
+    status: AllNodes,
+    problems: ProblemList,
+    /// The nodes that report to some member. Another member may still call them silent.
+    heard: BTreeSet<String>,
+}
+
 impl OtherNodes {
-    fn within(&self, age: Duration) -> Option<AllNodes> {
-        self.latest.lock().as_ref().filter(|(at, _)| at.elapsed() < age).map(|(_, nodes)| nodes.clone())
+    fn within(&self, age: Duration) -> Option<Arc<Answers>> {
+        self.latest.lock().as_ref().filter(|(at, _)| at.elapsed() < age).map(|(_, answers)| answers.clone())
     }
 
-    /// Returns this node together with the others, or `None` if there are none or they have not been asked lately.
-    pub(super) fn with(&self, own: &StatusResponse) -> Option<AllNodes> {
-        let mut all = self.within(SHOWN_FOR).filter(|others| others.count > 0)?;
-        add(&mut all, NodeHealth { problem: None, outages: Vec::new(), ..health(own, None) });
+    /// Adds the other nodes to this node's status, unless there are none or they have not been asked lately.
+    pub(super) fn add_to(&self, own: &mut StatusResponse) {
+        let Some(others) = self.within(SHOWN_FOR).filter(|others| others.status.count > 0) else { return };
+        let mut all = others.status.clone();
+        add(&mut all, NodeHealth { outages: Vec::new(), ..health(own) });
         all.count += 1;
-        Some(all)
+
+        own.nodes = Some(all);
+        own.problems = own.problems.take().map(|list| others.problems_with(list));
     }
+
+    /// Returns the number of all nodes, and their problems.
+    pub(super) fn problems_with(&self, own: ProblemList) -> (u64, ProblemList) {
+        match self.within(SHOWN_FOR) {
+            Some(others) => (others.status.count + 1, others.problems_with(own)),
+            None => (1, own),
+        }
+    }
+}
+
+impl Answers {
+    fn problems_with(&self, own: ProblemList) -> ProblemList {
+        let mut merged = Merged::default();
+        merged.add_list(without_heard(own, &self.heard));
+        merged.add_list(self.problems.clone());
+        merged.into_list()
+    }
+}
+
+/// A node that has moved to another member is silent only on the previous one.
+fn without_heard(mut list: ProblemList, heard: &BTreeSet<String>) -> ProblemList {
+    list.problems.retain(|problem| problem.kind != Kind::NodeSilent.name() || !heard.contains(&problem.node));
+    list
 }
 
 /// Whether there are other nodes, and they have not been asked lately.
@@ -71,69 +104,127 @@ pub(super) async fn refresh(app: &App) {
         return;
     }
 
-    let mut all = AllNodes::default();
-    let mut problems: BTreeMap<String, Option<NodeProblem>> = BTreeMap::new();
-    let mut errors = BTreeMap::new();
+    let mut status = AllNodes::default();
+    let mut lists: BTreeMap<String, ProblemList> = BTreeMap::new();
+    let mut reports = Vec::new();
+    let mut unanswered = Vec::new();
     if let Some(mut others) = Gathering::begin(app, Scope::Cluster, None, PART_PATH, "").await {
         while let Some((mut health, _)) = others.next(from_json::<NodeHealth>).await {
-            problems.insert(others.latest().to_owned(), health.problem.take());
-            add(&mut all, health);
+            let name = others.latest();
+            let list = health.problems.take().unwrap_or_else(|| list_of_one(name, health.problem.take()));
+            lists.insert(name.to_owned(), list);
+            reports.append(&mut health.edges);
+            add(&mut status, health);
         }
-        errors.extend(others.nodes().into_iter().filter_map(|node| Some((node.name, node.error?))));
+        unanswered.extend(others.nodes().into_iter().filter_map(|node| Some((node.name, node.error?))));
     }
 
-    let fleet = app.parts.telemetry.fleet();
-    let mut reports = fleet.nodes(Instant::now());
+    reports.extend(app.parts.telemetry.fleet().nodes(Instant::now()));
     reports.sort_by_key(|node| node.report_age_ms);
-    for node in reports {
-        // A silent node that is not down has been removed, or has come back with another disk.
-        errors.remove(&node.report.name);
-        if node.state != NodeState::Silent || fleet.is_down(&node.report.name) {
-            problems.entry(node.report.name.clone()).or_insert_with(|| reported_problem(&node));
-        }
+    for node in reports.into_iter().filter(|node| node.state != NodeState::Silent) {
+        lists.entry(node.report.name.clone()).or_insert_with(|| reported_list(node));
     }
-    for name in fleet.unheard(Instant::now()) {
-        problems.entry(name).or_insert(Some(waiting("its collector does not report".to_owned())));
-    }
-    for (name, error) in errors {
-        problems.entry(name).or_insert(Some(waiting(error)));
+    let heard: BTreeSet<String> = lists.keys().cloned().collect();
+
+    // A member that starts or stops does not respond, and any other node has sent a report or is silent.
+    for (name, error) in unanswered.into_iter().filter(|(name, _)| app.parts.cluster.has_participant(name)) {
+        let text = format!("its problems are not known, because {error}");
+        lists
+            .entry(name.clone())
+            .or_insert_with(|| list_of_one(&name, Some(NodeProblem { text, ..Default::default() })));
     }
 
-    all.count = problems.len() as u64;
-    all.problems.extend(problems.into_iter().filter_map(|(name, problem)| Some(NodeProblem { name, ..problem? })));
-    all.problems.sort_by_key(|problem| !problem.is_at_risk);
-    all.with_problems = all.problems.len() as u64;
-    all.problems.truncate(PROBLEMS_MAX);
-    *app.other_nodes.latest.lock() = Some((Instant::now(), all));
+    let own = without_heard(app.parts.telemetry.problems().list(), &heard);
+    let lists: Vec<ProblemList> = lists.into_values().map(|list| without_heard(list, &heard)).collect();
+    add_node_problems(&mut status, lists.iter().chain([&own]), &heard, &app.parts.node.name);
+
+    let mut merged = Merged::default();
+    for list in lists {
+        merged.add_list(list);
+    }
+    let mut problems = merged.into_list();
+    if let Some(previous) = app.other_nodes.within(SHOWN_FOR) {
+        keep_starts(&mut problems, &previous.problems);
+    }
+    *app.other_nodes.latest.lock() = Some((Instant::now(), Arc::new(Answers { status, problems, heard })));
+}
+
+/// The problems of [`list_of_one`] are made anew each time, and begin when they were first seen.
+fn keep_starts(list: &mut ProblemList, previous: &ProblemList) {
+    for problem in list.problems.iter_mut().filter(|problem| problem.kind == Kind::NodeFailing.name()) {
+        if let Some(known) = previous.problems.iter().find(|it| it.kind == problem.kind && it.cause == problem.cause) {
+            problem.since_ms = problem.since_ms.min(known.since_ms);
+        }
+    }
+}
+
+/// Counts the other nodes, and names the most urgent problem of each.
+fn add_node_problems<'a>(
+    status: &mut AllNodes,
+    lists: impl Iterator<Item = &'a ProblemList>,
+    heard: &BTreeSet<String>,
+    own_name: &str,
+) {
+    let mut by_node: BTreeMap<&str, &Problem> = BTreeMap::new();
+    let mut nodes: BTreeSet<&str> = heard.iter().map(String::as_str).collect();
+    for problem in lists.flat_map(|list| &list.problems).filter(|problem| problem.node != own_name) {
+        by_node.entry(&problem.node).or_insert(problem);
+        // A node that has left a backlog behind no longer exists.
+        if [Kind::NodeSilent.name(), Kind::NodeFailing.name()].contains(&&*problem.kind) {
+            nodes.insert(&problem.node);
+        }
+    }
+
+    status.count = nodes.len() as u64;
+    status.with_problems = by_node.len() as u64;
+    status.problems = by_node.into_values().map(brief).collect();
+    status.problems.sort_by_key(|problem| !problem.is_at_risk);
+    status.problems.truncate(PROBLEMS_MAX);
 }
 
 pub(super) async fn part(State(app): State<Arc<App>>, _: Query<()>) -> Result<Response, ApiError> {
-    let snapshot = snapshot(&app).await?;
-    let condition = crate::fleet::lasting_error(&app.parts, &snapshot);
-    Ok(json(StatusCode::OK, &health(&status::status(&app, &snapshot), condition)))
+    let status = status::status(&app, &problems::current_snapshot(&app).await?);
+    let problem = status
+        .problems
+        .iter()
+        .flat_map(|list| &list.problems)
+        .find(|problem| problem.node == status.node.name)
+        .map(brief);
+    let edges = app.parts.telemetry.fleet().connected_edges(Instant::now());
+    Ok(json(StatusCode::OK, &NodeHealth { problem, problems: status.problems.clone(), edges, ..health(&status) }))
 }
 
-fn waiting(mut text: String) -> NodeProblem {
+fn brief(problem: &Problem) -> NodeProblem {
+    let mut text = if problem.subject == problem.node { problem.text.clone() } else { problem.summary() };
     text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
-    NodeProblem { text, ..NodeProblem::default() }
+    NodeProblem { name: problem.node.clone(), is_at_risk: problem.is_at_risk, text }
 }
 
-fn at_risk(text: String) -> NodeProblem {
-    NodeProblem { is_at_risk: true, ..waiting(text) }
-}
-
-fn reported_problem(FleetNode { state, report, report_age_ms, .. }: &FleetNode) -> Option<NodeProblem> {
-    match state {
-        NodeState::Silent => Some(waiting(format!("it has not reported for {} s", report_age_ms / 1000))),
-        _ if report.lost_records > 0 => Some(at_risk(format!("it has lost {} records", report.lost_records))),
-        NodeState::Failing => Some(waiting(report.last_error.clone())),
-        NodeState::Behind => Some(waiting(format!("its delivery is {} s behind", report.lag_ms / 1000))),
-        NodeState::Ok => None,
+/// Returns the list of a node that has sent none, because its version is earlier or it is refused.
+fn list_of_one(node: &str, problem: Option<NodeProblem>) -> ProblemList {
+    let mut list = ProblemList::default();
+    if let Some(NodeProblem { is_at_risk, text, .. }) = problem {
+        let finding = Finding::new(Kind::NodeFailing, node, text, "Run `gateway top` on that node.").on_node(node);
+        list.problems.push(Problem { is_at_risk, since_ms: telemetry::unix_ms(), ..finding.problem });
     }
+    list
 }
 
-/// `condition` is a problem that is not one of a destination.
-fn health(status: &StatusResponse, condition: Option<String>) -> NodeHealth {
+fn reported_list(FleetNode { state, report, .. }: FleetNode) -> ProblemList {
+    if let Some(list) = report.problems {
+        return list;
+    }
+    let text = match state {
+        _ if report.lost_records > 0 => format!("it has lost {} records", report.lost_records),
+        NodeState::Failing => report.last_error,
+        NodeState::Behind => format!("its delivery is {} s behind", report.lag_ms / 1000),
+        NodeState::Ok | NodeState::Silent => return ProblemList::default(),
+    };
+    list_of_one(&report.name, Some(NodeProblem { is_at_risk: report.lost_records > 0, text, ..Default::default() }))
+}
+
+/// Returns the figures of one node.
+fn health(status: &StatusResponse) -> NodeHealth {
     let brief = |to: &DestinationStatus| {
         let DestinationStatus { kind, name, signals, configured, state, totals, given_up, dropped_by, .. } = to.clone();
         DestinationStatus { kind, name, signals, configured, state, totals, given_up, dropped_by, ..Default::default() }
@@ -144,44 +235,12 @@ fn health(status: &StatusResponse, condition: Option<String>) -> NodeHealth {
         .filter_map(|(name, signal)| Some((name.clone(), signal.details.as_ref()?.refused.values().sum())));
 
     NodeHealth {
-        problem: problem(status, condition),
         destinations: status.destinations.iter().map(brief).collect(),
         refused: refused.collect(),
         outages: status.outages.clone(),
         targets: status.targets.clone(),
         incidents: status.incidents.clone(),
-    }
-}
-
-/// Returns the most urgent problem of a node.
-fn problem(status: &StatusResponse, condition: Option<String>) -> Option<NodeProblem> {
-    if !HEALTHY_STORAGE.contains(&&*status.storage.state) {
-        return Some(at_risk(format!("its WAL is in the state `{}`", status.storage.state)));
-    }
-
-    let backends = || status.destinations.iter().filter(|to| store::Role::of_kind(&to.kind) != store::Role::View);
-    let of_backend = |is_affected: fn(&DestinationStatus) -> bool, text: fn(&DestinationStatus) -> String| {
-        backends().find(|to| is_affected(to)).map(|to| format!("{}/{}: {}", to.kind, to.name, text(to)))
-    };
-    let lost = of_backend(
-        |to| to.given_up + to.totals.damaged > 0,
-        |to| format!("{} records were dropped or damaged", to.given_up + to.totals.damaged),
-    );
-    let failing = of_backend(
-        |to| to.state == "retrying" || to.quarantine_full || to.suspects.is_some() || !to.failing_tenants.is_empty(),
-        |to| to.summary.clone(),
-    );
-    let behind = of_backend(
-        |to| to.totals.waiting.oldest_age_s * 1e3 > NOTABLE_MS as f64,
-        |to| format!("{} records have waited for {:.0} s", to.totals.waiting.records, to.totals.waiting.oldest_age_s),
-    );
-    let quarantined = Some(status.quarantine.records).filter(|records| *records > 0);
-    let outdated = status.config.refused.as_ref().map(|_| "it has rejected its new configuration".to_owned());
-
-    let others = failing.or(condition).or(behind).or(quarantined.map(|it| format!("{it} records are in quarantine")));
-    match (lost, others.or(outdated)) {
-        (Some(lost), Some(other)) => Some(at_risk(format!("{lost}; {other}"))),
-        (lost, other) => lost.map(at_risk).or(other.map(waiting)),
+        ..NodeHealth::default()
     }
 }
 

@@ -15,7 +15,7 @@ use axum::response::{IntoResponse, Response};
 use http::{StatusCode, header};
 use peers::edge_registry::EdgeRegistry;
 use peers::query::http2;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 use telemetry::fleet::NOTABLE_MS;
@@ -108,8 +108,8 @@ async fn change_edge(
     Ok(json(StatusCode::OK, &EdgeChange { unconfirmed_by }))
 }
 
-/// Makes this node's report, and notes the nodes that have fallen silent.
-pub(super) fn update(parts: &AdminContext, snapshot: &StatusSnapshot, now_ms: u64) {
+/// Notes the nodes that have fallen silent, and those that should report.
+pub(super) fn follow_nodes(parts: &AdminContext, now_ms: u64) {
     // Kubernetes deletes the pods of a node that is removed.
     let machines = || {
         let existing = || parts.pods.all().into_iter().filter(|(_, is_deleted)| !is_deleted);
@@ -117,15 +117,18 @@ pub(super) fn update(parts: &AdminContext, snapshot: &StatusSnapshot, now_ms: u6
     };
 
     let fleet = parts.telemetry.fleet();
-    fleet.note_lost(Instant::now());
+    parts.orphans.follow_fleet(&fleet.reporting_here(Instant::now()), now_ms);
     fleet.note_down(Instant::now(), machines);
     fleet.note_expected(Instant::now(), || nodes_with_collectors(parts));
-    fleet.set_own(own_report(parts, snapshot, now_ms));
 }
 
-fn nodes_with_collectors(parts: &AdminContext) -> BTreeSet<Arc<str>> {
+pub(super) fn update_own_report(parts: &AdminContext, snapshot: &StatusSnapshot, now_ms: u64) {
+    parts.telemetry.fleet().set_own(own_report(parts, snapshot, now_ms));
+}
+
+fn nodes_with_collectors(parts: &AdminContext) -> BTreeMap<Arc<str>, bool> {
     let status = parts.reloads.status();
-    let Some(set) = &status.collectors else { return BTreeSet::new() };
+    let Some(set) = &status.collectors else { return BTreeMap::new() };
     let existing = parts.pods.all().into_iter().filter(|(_, is_deleted)| !is_deleted);
     let existing: Vec<_> = existing.map(|(pod, _)| pod).collect();
     pods::collectors::expected_nodes(&existing, &set.namespace, &set.daemon_set, set.on_all_nodes)
@@ -139,16 +142,18 @@ fn own_report(parts: &AdminContext, snapshot: &StatusSnapshot, now_ms: u64) -> N
         version: env!("CARGO_PKG_VERSION").to_owned(),
         lag_ms: waiting().map(|waiting| (waiting.oldest_age_s * 1e3) as u64).max().unwrap_or(0),
         waiting_bytes: waiting().map(|waiting| waiting.bytes).max().unwrap_or(0),
+        waiting_records: waiting().map(|waiting| waiting.records).max().unwrap_or(0),
         lost_bytes: parts.telemetry.probe().lost_log_bytes(),
         lost_records: snapshot.backends().map(|backend| given_up(backend) + backend.totals().damaged).sum(),
         last_error,
         error_age_ms,
         interval_ms: 0,
+        problems: Some(parts.telemetry.problems().list()),
     }
 }
 
 /// Returns why this node does not collect or accept records now.
-pub(super) fn lasting_error(parts: &AdminContext, snapshot: &StatusSnapshot) -> Option<String> {
+fn lasting_error(parts: &AdminContext, snapshot: &StatusSnapshot) -> Option<String> {
     if let Some(why) = snapshot.ready.why.first() {
         return Some(format!("not ready: {why}"));
     }

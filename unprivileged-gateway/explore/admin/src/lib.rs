@@ -8,6 +8,7 @@
 //!
 //! - `search.rs` and `count.rs` ask all nodes through `nodes.rs`. `evidence.rs` finds the traces of an incident,
 //!   and `incident_times.rs` its start and end.
+//! - `problems/mod.rs` gathers the list of problems, and `all_nodes.rs` adds those of the other nodes.
 //! - `release.rs` sends held-back records on all nodes (ADR 33), `usage/offer.rs` suggests rules (ADR 42), and
 //!   `service_changes.rs` selects the records of two versions.
 
@@ -32,6 +33,7 @@ mod nodes;
 mod outages;
 mod parameters;
 mod preview;
+mod problems;
 mod release;
 pub mod reloads;
 mod sampling;
@@ -73,7 +75,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use net::tls;
 use parameters::Query;
 use peers::cluster::{Cluster, EXCHANGE_PATH, PACKET_PATH};
-use peers::leave::LeaveSignal;
+use peers::leave::{LeaveSignal, OrphanedLogs};
 use peers::query::Queries;
 use receive::probe::ProbeState;
 use scrape::Targets;
@@ -127,6 +129,7 @@ pub struct AdminContext {
     pub pods: pods::PodIndex,
     pub cluster: Cluster,
     pub queries: Queries,
+    pub orphans: OrphanedLogs,
     pub wal: Arc<dyn WalAdmin>,
     pub node: NodeInfo,
     /// The status of the active configuration, and the handle for requesting a reload.
@@ -149,6 +152,7 @@ struct App {
     evidence: evidence::EvidenceCache,
     incident_times: incident_times::IncidentTimes,
     outages: outages::Outages,
+    problem_updates: problems::Updates,
     released_traces: release::ReleasedTraces,
     other_nodes: all_nodes::OtherNodes,
     streams: Arc<Semaphore>,
@@ -179,6 +183,7 @@ impl Admin {
             evidence: evidence::EvidenceCache::default(),
             incident_times: incident_times::IncidentTimes::default(),
             outages: outages::Outages::default(),
+            problem_updates: problems::Updates::default(),
             released_traces: release::ReleasedTraces::default(),
             other_nodes: all_nodes::OtherNodes::default(),
             streams: Arc::new(Semaphore::new(events::STREAMS_MAX)),
@@ -225,6 +230,7 @@ fn authorizer(parts: &AdminContext, http: &Http) -> Authorizer {
 fn routes() -> Vec<(&'static str, MethodRouter<Arc<App>>)> {
     vec![
         ("/api/v1/status", get(current_status)),
+        ("/api/v1/problems", get(problems::problems)),
         (all_nodes::PART_PATH, get(all_nodes::part)),
         ("/api/v1/events", get(events::events)),
         ("/api/v1/history", get(history)),
@@ -355,15 +361,18 @@ async fn tick(app: Arc<App>) {
                 app.parts.telemetry.incidents().set(view.open_incidents(now_ms));
             }
         }
-        fleet::update(&app.parts, &snapshot, now_ms);
+        let is_watched = app.latest_status.receiver_count() > 0;
+        fleet::follow_nodes(&app.parts, now_ms);
+        problems::update(&app, &snapshot, if is_watched { Duration::ZERO } else { problems::UPDATE_INTERVAL });
+        fleet::update_own_report(&app.parts, &snapshot, now_ms);
         app.outages.note(&app.parts.node.name, &snapshot.destinations, now_ms);
 
-        if app.latest_status.receiver_count() > 0 {
+        if is_watched {
             app.schedule.note_activity();
             all_nodes::refresh_soon(&app);
         }
         let mut status = status::status(&app, &snapshot);
-        status.nodes = app.other_nodes.with(&status);
+        app.other_nodes.add_to(&mut status);
         status.is_asking_nodes = all_nodes::are_unknown(&app);
         if let Ok(status) = serde_json::to_string(&status) {
             app.latest_status.send_replace(status.into());
@@ -380,8 +389,10 @@ async fn current_status(
         all_nodes::refresh(&app).await;
     }
 
-    let mut status = status::status(&app, &snapshot(&app).await?);
-    status.nodes = app.other_nodes.with(&status).filter(|_| is_of_all);
+    let mut status = status::status(&app, &problems::current_snapshot(&app).await?);
+    if is_of_all {
+        app.other_nodes.add_to(&mut status);
+    }
     Ok(json(StatusCode::OK, &status))
 }
 

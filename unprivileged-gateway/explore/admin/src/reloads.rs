@@ -45,16 +45,26 @@ pub struct ConfigStatus {
     pub needs_restart: Vec<&'static str>,
     /// The active value of `kubernetes.collectors`.
     pub collectors: Option<config::Collectors>,
+    /// The active value of `kubernetes.node`, unless that is empty.
+    pub kubernetes_node: Option<String>,
 }
 
 impl ConfigStatus {
     /// Records that `loaded` is now active.
     pub fn set_loaded(&mut self, loaded: &Loaded) {
         self.collectors = loaded.config.kubernetes.as_ref().and_then(|kubernetes| kubernetes.collectors.clone());
+        let node = loaded.config.kubernetes.as_ref().map(|kubernetes| kubernetes.node.clone());
+        self.kubernetes_node = node.filter(|node| !node.is_empty());
         let files = loaded.files.iter().map(|file| file.display().to_string()).collect();
         self.active = ActiveConfig { yaml: loaded.yaml(), files, explain: loaded.explain() };
         self.loaded_ms = telemetry::unix_ms();
         self.refused = None;
+    }
+
+    /// Whether the operator has written a section, and has not just got it with the built-in configuration.
+    pub fn asks_for(&self, section: &str) -> bool {
+        let is_written = |value: &ConfigValue| value.path.starts_with(section) && value.layer != "default";
+        !self.active.files.is_empty() || self.active.explain.iter().any(is_written)
     }
 }
 

@@ -174,7 +174,7 @@ fn counted(number: u64, what: &str) -> String {
 }
 
 /// Formats a duration in the largest unit that gives a value of at least 1.
-fn age(seconds: f64) -> String {
+pub(super) fn age(seconds: f64) -> String {
     let seconds = seconds as u64;
     match seconds {
         0..60 => format!("{seconds} s"),

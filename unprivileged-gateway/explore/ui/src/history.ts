@@ -5,6 +5,7 @@
 import { getJson } from './api/client';
 import type { DestinationStatus, HistoryResponse, SignalName, SourceStatus, StatusResponse } from './api/types';
 import { EventEmitter } from './event_emitter';
+import { nameOf } from './status';
 
 /** Rates are averaged over this time, so that short bursts do not make them jump. */
 export const RATE_WINDOW_MS = 5_000;
@@ -12,8 +13,6 @@ export const RATE_WINDOW_MS = 5_000;
 const BURST_WINDOW_MS = 60_000;
 /** SDKs send their spans every 5 s. */
 const SPAN_WINDOW_MS = 15_000;
-/** The reasons for refusals that concern the WAL, and not a sender's request or quota. */
-const WAL_REFUSALS = ['full', 'closed', 'disk_slow', 'disk_failed'];
 const KEPT_STATUSES = 34;
 
 /** Returns the time over which this signal's rates are averaged. */
@@ -32,7 +31,6 @@ interface Flow {
 }
 
 const sourceKey = (s: SourceStatus) => `${s.name} ${s.signal}`;
-export const destinationKey = (d: DestinationStatus) => `${d.kind}/${d.name}`;
 
 function flowOf(status: StatusResponse): Flow {
   const flow: Flow = { accepted: new Map(), refused: new Map(), bytes: new Map(), sent: new Map() };
@@ -41,17 +39,12 @@ function flowOf(status: StatusResponse): Flow {
     flow.refused.set(sourceKey(s), s.refused);
     flow.bytes.set(sourceKey(s), s.bytes);
   }
-  for (const [signal, { refused }] of Object.entries(status.signals))
-    flow.refused.set(
-      `wal ${signal}`,
-      WAL_REFUSALS.reduce((sum, reason) => sum + (refused?.[reason] ?? 0), 0),
-    );
-  for (const d of status.destinations) flow.sent.set(destinationKey(d), d.sent);
+  for (const d of status.destinations) flow.sent.set(nameOf(d), d.sent);
   return flow;
 }
 
-/** Returns the undelivered bytes of each signal. Destinations share a WAL, so this is the largest backlog. */
-export function waitingBySignal(status: StatusResponse): Map<SignalName, number> {
+/** Returns the undelivered bytes. The destinations of a signal share a WAL, so only their largest backlog counts. */
+function waitingBytes(status: StatusResponse): number {
   const largest = new Map<SignalName, number>();
   for (const d of status.destinations) {
     // A destination with several signals reports only a total, which is attributed to its first signal. The local view
@@ -59,7 +52,7 @@ export function waitingBySignal(status: StatusResponse): Map<SignalName, number>
     const signal = d.signals[0];
     if (signal && d.kind !== 'view') largest.set(signal, Math.max(largest.get(signal) ?? 0, d.waiting.bytes));
   }
-  return largest;
+  return [...largest.values()].reduce((sum, bytes) => sum + bytes, 0);
 }
 
 export class History {
@@ -144,14 +137,9 @@ export class History {
     return this.#rate(what, sourceKey(source), spanOf(source.signal));
   }
 
-  /** Returns the records per second that the WAL of a signal refuses. */
-  walRefusalRate(signal: SignalName): number {
-    return this.#rate('refused', `wal ${signal}`, spanOf(signal));
-  }
-
   sentRate(destination: DestinationStatus, now_ms: number): number {
     const span_ms = Math.max(RATE_WINDOW_MS, ...destination.signals.map(spanOf));
-    return this.mean(`out.${destinationKey(destination)}`, now_ms - span_ms, span_ms);
+    return this.mean(`out.${nameOf(destination)}`, now_ms - span_ms, span_ms);
   }
 
   /** Returns the records per second of a signal, or of one of its sources. Those of the sources add up. */
@@ -175,12 +163,7 @@ export class History {
     const column = Math.floor((status.now_ms - this.t0_ms) / step);
     const kept = Math.ceil(this.#window_s / this.step_s) + 2;
     values.set('wal_bytes', status.storage.bytes);
-    let waiting = 0;
-    for (const [signal, bytes] of waitingBySignal(status)) {
-      values.set(`waiting.${signal}`, bytes);
-      waiting += bytes;
-    }
-    values.set('waiting_bytes', waiting);
+    values.set('waiting_bytes', waitingBytes(status));
     if (status.storage.commit.p99_ms !== null) values.set('commit_p99_ms', status.storage.commit.p99_ms);
     for (const [name, value] of values) {
       const list = this.#series.get(name) ?? [];
@@ -223,7 +206,6 @@ function rates(
     add(`from.${s.signal}.${s.name}`, delta(before.flow.accepted, now.flow.accepted, sourceKey(s)));
     add('refused', delta(before.flow.refused, now.flow.refused, sourceKey(s)));
   }
-  for (const d of status.destinations)
-    add(`out.${destinationKey(d)}`, delta(before.flow.sent, now.flow.sent, destinationKey(d)));
+  for (const d of status.destinations) add(`out.${nameOf(d)}`, delta(before.flow.sent, now.flow.sent, nameOf(d)));
   return out;
 }

@@ -1,4 +1,4 @@
-// Tests the logic that needs no browser: health, history, span trees, number formats and configuration paths.
+// Tests the logic that needs no browser: the headline, history, span trees, number formats and configuration paths.
 import assert from 'node:assert/strict';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -13,7 +13,7 @@ const out = await mkdtemp(path.join(tmpdir(), 'bulkhead-logic-'));
 after(() => rm(out, { recursive: true, force: true }));
 
 const modules = [
-  'health',
+  'problems',
   'history',
   'fill_rate',
   'traces/tree',
@@ -32,7 +32,6 @@ const source =
   modules.map((name) => `export * from './src/${name}';`).join('\n') +
   `
 export { unexplained } from './src/overview/ledger';
-export { walRatesOf } from './src/fill_rate';
 export { ordered } from './src/logs/list';
 export { arranged } from './src/search/fields';
 export { rank } from './src/shell/palette';
@@ -55,7 +54,7 @@ await build({
 const it = await import(pathToFileURL(path.join(out, 'logic.mjs')));
 
 const NOW = 1_790_000_000_000;
-const steady = { growth_bps: 0, inflow_bps: { logs: 1e6 }, refused_rps: 0 };
+const steady = { growth_bps: 0, inflow_bps: { logs: 1e6 } };
 
 /** Returns the fields of a status that the logic reads. `name` is `well`, `first` or one of the troubles. */
 function status(name) {
@@ -75,134 +74,58 @@ function status(name) {
     sources: [{ name: 'otlp/grpc', signal: 'logs', accepted: 900, refused: 0, bytes: 9000 }],
     destinations: [...(name === 'first' ? [] : [loki]), { ...loki, kind: 'view', name: 'local' }],
     ...{ sampling: [], kubernetes: { kinds: {} }, damage: {}, quarantine: { records: 0 } },
+    problems: { problems: [], omitted: 0, coverage: [] },
   };
   troubles[name]?.(result);
   return result;
 }
 
-test('a destination that is down while the WAL has space is a warning, not a risk', () => {
-  const health = it.assessHealth(status('down'), steady);
-  assert.equal(health.state, 'wait');
-  assert.equal(health.word, 'Loki down, buffering');
-  assert.match(health.detail, /No data has been lost.*503/);
+const lokiState = (s) => it.destinationState(s.destinations[0], s);
+
+test('the headline names a single problem, counts several, and is red if any is a risk', () => {
+  assert.deepEqual(it.headline(status('down')), { state: 'wait', word: 'Destination down', badge: '1 problem' });
+  assert.deepEqual(it.headline(status('dropped')), { state: 'risk', word: 'Records dropped', badge: '1 problem' });
+  assert.deepEqual(it.headline(status('full')), { state: 'risk', word: '2 problems', badge: '2 problems' });
+
+  const crowded = status('down');
+  crowded.problems.omitted = 4;
+  assert.equal(it.headline(crowded).word, '5 problems');
 });
 
-test('a WAL that will be full within ten minutes is a risk, with the time left', () => {
-  const s = status('down');
-  const health = it.assessHealth(s, {
-    ...steady,
-    growth_bps: (0.85 * s.signals.logs.capacity_bytes - s.signals.logs.bytes) / 119.9,
-  });
-  assert.equal(health.state, 'risk');
-  assert.match(health.lead, /full in 2\u2009m\u200900\u2009s/);
+test('an empty list means that all is delivered only if the gateway is ready, complete and has a destination', () => {
+  const word = (more) => it.headline({ ...status('well'), ...more }).word;
+  assert.deepEqual(it.headline(status('well')), { state: 'ok', word: 'All delivered', badge: '' });
+  assert.equal(it.headline(status('first')).word, 'No destination');
+  assert.equal(word({ ready: { ok: false, why: ['starting'] } }), 'Not ready');
+  assert.equal(word({ is_asking_nodes: true }), 'Checking other nodes');
+  assert.equal(word({ problems: undefined }), 'Earlier version');
 });
 
-test('refused data is a risk, and the banner states that senders keep it', () => {
-  const health = it.assessHealth(status('full'), { ...steady, refused_rps: 41 });
-  assert.equal(health.state, 'risk');
-  assert.match(health.detail, /Senders keep the refused data.*No accepted data has been lost/);
+test('a destination has the colour of its problems, and is red if it is down while the WAL is at risk', () => {
+  const expected = { well: 'ok', down: 'wait', refused: 'wait', tenant: 'wait', dropped: 'risk', full: 'risk' };
+  for (const [name, state] of Object.entries(expected)) assert.equal(lokiState(status(name)), state, name);
+  assert.deepEqual([it.walState(status('down')), it.walState(status('full'))], ['ok', 'risk']);
 });
 
-test('a missing right for Kubernetes events is shown with its fix', () => {
-  const trouble = `${'forbidden '.repeat(40)}; grant list and watch on events`;
-  const health = it.assessHealth({ ...status('well'), kubernetes: { kinds: { events: { trouble } } } }, steady);
-  assert.deepEqual([health.state, health.detail], ['wait', `Error: ${trouble}`]);
-});
-
-test('the problem of another node is shortened, but not its advice', () => {
-  const advice = '(to end this, raise `ingestion_rate_mb`)';
-  const problems = [{ name: 'b', text: `${'x'.repeat(400)} ${advice}`, is_at_risk: false }];
-  const health = it.assessHealth({ ...status('well'), nodes: { problems, with_problems: 1 } }, steady);
-  assert.deepEqual([health.word, health.detail], ['Problem on b', `b: ${'x'.repeat(320)}\u2026 ${advice}.`]);
-});
-
-test('a healthy gateway has no banner', () => {
-  assert.deepEqual(it.assessHealth(status('well'), steady), {
-    state: 'ok',
-    word: 'All delivered',
-    lead: '',
-    detail: '',
-  });
-  assert.equal(it.assessHealth(status('first'), steady).word, 'No destination');
-});
-
-test('data is not reported as delivered or safe after records were rejected or dropped', () => {
-  const refused = it.assessHealth(status('refused'), steady);
-  assert.equal(refused.state, 'wait');
-  assert.equal(refused.word, '41 records in quarantine');
-  assert.match(refused.detail, /entry too far behind/);
-  const dropped = it.assessHealth(status('dropped'), steady);
-  assert.equal(dropped.state, 'risk');
-  assert.match(dropped.lead, /^40 records did not reach Loki/);
-  for (const name of ['refused', 'dropped']) {
-    const { quarantine, destinations } = status(name);
-    const down = {
-      ...status('down'),
-      quarantine,
-      destinations: destinations.map((d) => ({ ...d, state: 'retrying' })),
-    };
-    assert.doesNotMatch(it.assessHealth(down, steady).detail, /No data has been lost/);
-    assert.doesNotMatch(it.assessHealth(down, { ...steady, refused_rps: 4 }).detail, /No accepted data has been lost/);
-  }
-});
-
-test('a destination that fails on one record is not reported as down', () => {
-  const health = it.assessHealth(status('stuck'), steady);
-  assert.equal(health.lead, 'Loki fails on 1 record from shop/cart.');
-  assert.match(health.detail, /HTTP 500.*Other records are delivered/);
-});
-
-test('a failing tenant is named, and unwanted records balance the ledger', () => {
-  const s = status('tenant');
-  const health = it.assessHealth(s, steady);
-  assert.equal(health.lead, 'Loki fails on the tenant shop.');
-  assert.match(health.detail, /1\s200 records wait on disk.*HTTP 429/);
-  assert.equal(it.unexplained(s.destinations[0]), 0);
-});
-
-test('records above a quota do not count as refused by the WAL', () => {
-  const history = new it.History();
-  const at = (seconds) => {
+test('the problems of other nodes colour neither the WAL nor the destinations of this one', () => {
+  const states = (nodes) => {
     const s = status('well');
-    return {
-      ...s,
-      now_ms: NOW + seconds * 1000,
-      sources: [{ name: 'otlp/grpc', signal: 'logs', accepted: 0, refused: 30 * seconds, bytes: 0 }],
-      signals: { logs: { ...s.signals.logs, refused: { quota: 20 * seconds, full: 10 * seconds } } },
-    };
+    s.problems.problems = status('full').problems.problems.map((one) => ({ ...one, node: 'n2', ...nodes }));
+    return [it.walState(s), lokiState(s)];
   };
-  history.begin(300, NOW);
-  history.push(at(0));
-  history.push(at(1));
-  assert.equal(it.walRatesOf(at(1), history).refused_rps, 10);
+  assert.deepEqual(states({}), ['ok', 'ok']);
+  assert.deepEqual(states({ node_count: 2, other_nodes: ['n1'] }), ['risk', 'wait']);
 });
 
-test('a rejected configuration is reported, even during an outage', () => {
-  const refused = { at_ms: NOW, text: 'error: unknown key `ulr` in send.loki.logs\n  --> gateway.yaml:3:22\n' };
-  const s = { ...status('well'), config: { refused, needs_restart: [] } };
-  assert.match(it.assessHealth(s, steady).detail, /^error: unknown key `ulr` in send\.loki\.logs\. /);
-  assert.equal(
-    it.assessHealth({ ...status('down'), config: s.config }, steady).word,
-    'Loki down, buffering; New configuration rejected',
-  );
+test('the time until the WAL is full follows from the growth of the backlog', () => {
+  const s = status('down');
+  const growth_bps = (0.85 * s.signals.logs.capacity_bytes - s.signals.logs.bytes) / 119.9;
+  assert.equal(it.secondsToFull(s, { ...steady, growth_bps }), 120);
+  assert.equal(it.secondsToFull(s, steady), Infinity);
 });
 
-test('damage on disk is reported by kind', () => {
-  const s = status('well');
-  s.damage = { torn_tail: 0, checksum: 3 };
-  const health = it.assessHealth(s, steady);
-  assert.equal(health.state, 'risk');
-  assert.match(health.detail, /checksum 3/);
-});
-
-test('a removed destination with a backlog is reported with the command that deletes it', () => {
-  const s = status('well');
-  Object.assign(s.destinations[0], {
-    state: 'removed',
-    configured: false,
-    waiting: { records: 5, bytes: 900, oldest_age_s: 3 },
-  });
-  assert.match(it.assessHealth(s, steady).detail, /gateway wal forget loki\/logs/);
+test('unwanted records balance the ledger', () => {
+  assert.equal(it.unexplained(status('tenant').destinations[0]), 0);
 });
 
 test('the ledger computes the imbalance of a row', () => {
@@ -540,17 +463,6 @@ test('the rates of the sources add up from the first second, also if one of them
   assert.deepEqual(rates, [45, 20, 25, 0]);
 });
 
-test('only refusals by the WAL count as pressure', () => {
-  const rate = (reason) => {
-    const history = new it.History();
-    const [first, second] = [0, 1].map((n) => ({ ...status('well'), now_ms: NOW + n * 1000 }));
-    second.signals.logs.refused = { [reason]: 30 };
-    [first, second].forEach((one) => history.push(one));
-    return it.walRatesOf(second, history).refused_rps;
-  };
-  assert.deepEqual(['full', 'disk_slow', 'quota', 'auth', 'malformed'].map(rate), [30, 30, 0, 0, 0]);
-});
-
 test('the WAL counts as full when any signal reaches 85 % of its available space', () => {
   const log = { bytes: 0, guarantee_bytes: 100, capacity_bytes: 1000 };
   const room = (growth) => it.secondsToRefusal({ signals: { logs: log, traces: log } }, growth);
@@ -560,12 +472,6 @@ test('the WAL counts as full when any signal reaches 85 % of its available space
     0,
     'a WAL that refuses data must count as full although it has stopped growing',
   );
-});
-
-test('an outage does not hide rejected records', () => {
-  const health = it.assessHealth({ ...status('down'), quarantine: { records: 7 } }, steady);
-  assert.equal(health.word, 'Loki down, buffering; 7 records in quarantine');
-  assert.doesNotMatch(health.detail, /No data has been lost/);
 });
 
 test('durations keep the unit of their name', () => {

@@ -310,6 +310,7 @@ test('the Probe page shows rates, losses, unwind results, resource usage and pri
     assert.match(plain(await page.locator(id('cpu')).first().innerText()), /^cpu 0\n\d\d \/s of 97/);
     assert.equal(await page.locator(id('end-row')).first().getAttribute('data-name'), 'complete');
     assert.match(plain(await page.locator(id('end-row')).first().innerText()), /95\.\d %/);
+    await page.locator(`${id('privileges')} summary`).click();
     const effective = page.locator(`${id('caps')}[data-name=effective]`);
     assert.match(await effective.innerText(), /0000000000080000\s+SYS_PTRACE/);
     assert.match(await page.locator(`${id('caps')}[data-name=permitted]`).innerText(), /DAC_READ_SEARCH, SYS_PTRACE/);
@@ -326,6 +327,7 @@ test('the Probe page shows rates, losses, unwind results, resource usage and pri
 test('lost samples, a failed privilege check and a stopped sandbox are reported', () =>
   on('hostile', 'probe', {}, async (page) => {
     await page.locator('td.bad').getByText('41').waitFor();
+    await page.locator(id('privileges')).getByText('2 of 3 checks passed').click();
     await page.locator(id('proof')).getByText('allowed, but should be denied').waitFor();
     await page.getByText('not running; new programs get no unwind tables').waitFor();
     await page.getByText('unknown; requires the sysctl').waitFor();

@@ -4,7 +4,7 @@ import { readFile, writeFile } from 'node:fs/promises';
 import { after, before, test } from 'node:test';
 import { axe } from './accessibility.mjs';
 import { findChromium, openPage, startBrowser, waitForText } from './browser.mjs';
-import { FAILED, LARGE, line, skip, startIncident } from './incident.mjs';
+import { FAILED, LARGE, line, skip, startIncident, until } from './incident.mjs';
 
 let incident, browser;
 before(async () => {
@@ -116,11 +116,14 @@ test('a metric keeps the service as its filter', { skip }, () =>
   }),
 );
 
-test('a target that is down has a badge, and a banner that leads to it', { skip }, () =>
-  visit('#/overview', async (page, _, see) => {
-    await see('1 of 2 targets cannot be scraped');
+test('a target that is down has a badge, and a problem that leads to it', { skip }, () =>
+  visit('#/overview', async (page) => {
+    const problem = page.locator('[data-testid=problem][data-kind=target_down]');
+    // A target is listed after it has been down for 15 s.
+    await until('the target is listed', () => problem.count());
+    assert.match(await problem.innerText(), /\bdb\b.*500/);
     await page.getByRole('link', { name: /Targets 1 down/ }).waitFor();
-    await page.getByRole('link', { name: 'Show them' }).click();
+    await problem.getByRole('link', { name: 'Targets' }).click();
     assert.match(await page.getByTestId('target-row').innerText(), /broken.*500/s);
   }),
 );

@@ -232,6 +232,7 @@ test(
     visit(
       '#/probe',
       async (page) => {
+        await page.getByTestId('privileges').locator('summary').click();
         await page.getByTestId('caps').first().waitFor();
         await page.getByTestId('proof').first().waitFor();
         assert.equal(await page.locator('[data-testid=proof] .st:not([data-state=ok])').count(), 0);
@@ -240,6 +241,19 @@ test(
         await page.getByText('mode 2, filter').waitFor();
       },
       'probe',
+    ),
+);
+
+test(
+  'the Probe page lists the file that the probe has read to its end',
+  { skip },
+  (t) =>
+    need(t, noProbe) &&
+    visit('#/probe', (page) =>
+      page
+        .getByTestId('files')
+        .getByRole('row', { name: /logs\/app\.log app [1-9]\d*\sB 0\sB$/ })
+        .waitFor(),
     ),
 );
 

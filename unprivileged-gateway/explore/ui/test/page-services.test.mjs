@@ -6,7 +6,8 @@ import path from 'node:path';
 import test from 'node:test';
 import { axe } from './accessibility.mjs';
 import { EXAMPLE, INCIDENT, MESH, NORMAL, explain } from './calls.mjs';
-import { id, on, plain, until } from './stage.mjs';
+import { id, on, plain, problemOf, until } from './stage.mjs';
+import { problem } from './troubles.mjs';
 
 const argsOf = (href) => Object.fromEntries(new URLSearchParams(href.split('?')[1]));
 const focused = (page) => page.evaluate(() => document.activeElement.dataset.node);
@@ -100,7 +101,7 @@ test('many incidents push neither the map nor the comparison out of a small wind
   });
 });
 
-test('the badges and the targets of Overview cover all nodes', () =>
+test('the badges and the problems of Overview cover all nodes', () =>
   on(INCIDENT, 'overview', {}, async (page, { edits }) => {
     await page.getByRole('link', { name: 'Services 3 affected' }).waitFor();
     const nodes = {
@@ -108,10 +109,14 @@ test('the badges and the targets of Overview cover all nodes', () =>
       ...{ destinations: [], refused: {}, outages: [], targets: { total: 17, down: 5 } },
       incidents: ['billing', 'front', 'mailer', 'orders'],
     };
-    edits.status = (status) => (status.nodes = nodes);
-    for (const name of ['Services 4 affected', 'Targets 5 down', 'Overview 1 node'])
+    const targets = { subject: 'db', cause: 'db', count: 5, node: 'n2', node_count: 2, other_nodes: ['n1'] };
+    edits.status = (status) => {
+      status.nodes = nodes;
+      status.problems.problems = [problem('target_down', 'Target down', 'it is down', targets)];
+    };
+    for (const name of ['Services 4 affected', 'Targets 5 down', 'Overview 1 problem'])
       await page.getByRole('link', { name }).waitFor();
-    await page.getByText('5 of 17 targets cannot be scraped').waitFor();
+    assert.match(await problemOf(page, 'target_down').innerText(), /^db\s*and 4 more: .*n2 and 1 more node, for /s);
   }));
 
 test('the keyboard leads from an incident to the route and the statement, and every number is a link', () =>

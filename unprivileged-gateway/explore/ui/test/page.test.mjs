@@ -6,7 +6,7 @@ import { times } from './incident.mjs';
 import { logLine, sendSpans } from './otlp.mjs';
 import { quarantineOf } from './scenarios.mjs';
 import { order, startEmpty } from './shop.mjs';
-import { id, on, until } from './stage.mjs';
+import { id, on, plain, problemOf, until } from './stage.mjs';
 import { REJECTIONS } from './troubles.mjs';
 
 const CSP =
@@ -19,8 +19,8 @@ const number = (text) => Number(text.replace(/\u2009/g, ''));
 
 for (const [scenario, route, wait] of [
   ['first', 'overview', id('first-run')],
-  ['down', 'overview', id('banner')],
-  ['full', 'overview', id('banner')],
+  ['down', 'overview', id('problem')],
+  ['full', 'overview', id('problem')],
   ['refused', 'overview', id('quarantined')],
   ['stuck', 'overview', `${id('set-aside')} button`],
   ['off', 'logs', id('log-line')],
@@ -114,7 +114,7 @@ test('a record on which a destination fails is reported, and is set aside after 
       const set_aside = [{ signal: 'logs', records: 1, from: 'shop/cart', text: 'HTTP 500' }];
       return route.fulfill({ json: { destination: 'loki/logs', set_aside } });
     });
-    await page.locator(id('banner')).getByText('Loki fails on 1 record from shop/cart.').waitFor();
+    assert.match(await problemOf(page, 'records_failing').innerText(), /from shop\/cart .* 1 record waiting$/s);
     const loki = page.locator(`${id('destination')}[data-name="loki/logs"]`);
     assert.match(await loki.innerText(), /retrying 1 record from shop\/cart while others are accepted: HTTP 500: /);
     await loki.getByRole('button', { name: 'Set aside\u2026' }).click();
@@ -130,7 +130,7 @@ test('a record on which a destination fails is reported, and is set aside after 
 test('delivery problems fit the width of a phone', async () => {
   for (const name of ['refused', 'stuck', 'dropped', 'misconfigured', 'stopped', 'tenant']) {
     await on(name, 'overview', { width: 360 }, async (page) => {
-      await page.locator(id('banner')).waitFor();
+      await page.locator(id('problem')).first().waitFor();
       if (name === 'refused') await page.locator(id('quarantined')).first().waitFor();
       const wide = await page.evaluate(() =>
         [...document.querySelectorAll('main *')]
@@ -176,21 +176,26 @@ test('a destination that is down is marked with an amber diamond and a descripti
     assert.match(await loki.innerText(), /down for 9 min: 503 [^\n]*\n[^\n]* backlog, oldest .*, next retry in \d+ s/);
     const shape = await loki.locator('.st').evaluate((el) => getComputedStyle(el).transform);
     assert.notEqual(shape, 'none', 'the mark must be rotated into a diamond');
-    assert.equal(await page.locator(id('state')).innerText(), 'Loki down, buffering');
+    assert.equal(await page.locator(id('state')).innerText(), 'Destination down');
+    assert.equal(await problemOf(page, 'destination_down').getAttribute('data-state'), 'wait');
+    assert.equal(await loki.locator('.top').innerText(), 'loki/logs');
     const tempo = page.locator(`${id('destination')}[data-name="otlp/tempo"] .st`);
     assert.equal(await tempo.getAttribute('data-state'), 'ok');
     api.become('well');
     await page.locator(id('state')).getByText('All delivered').waitFor();
     assert.equal(await loki.locator('.st').getAttribute('data-state'), 'ok');
-    assert.equal(await page.locator(id('banner')).count(), 0);
+    assert.equal(await page.locator(id('problem')).count(), 0);
   }));
 
 test('a nearly full WAL is shown in red, with a note that senders keep the refused data', () =>
   on('full', 'overview', {}, async (page) => {
-    await page
-      .locator(`${id('banner')}.risk`)
-      .getByText('New data is refused.')
-      .waitFor();
+    assert.equal(await problemOf(page, 'wal_full').getAttribute('data-state'), 'risk');
+    await page.locator('.pill.risk').getByText('2 problems').waitFor();
+    const bar = page.locator(`${id('wal-bar')}[data-state=risk]`);
+    assert.equal(await bar.getAttribute('aria-valuenow'), '93');
+    const [whole, level] = [await bar.boundingBox(), await bar.locator('i').boundingBox()];
+    assert.ok(Math.abs(level.height / whole.height - 0.93) < 0.02, `${level.height} of ${whole.height} px are filled`);
+    assert.match(plain(await page.locator(id('gauge')).innerText()), /is 93 % full\. New records are refused\.$/);
     await page.locator('.lane').getByText('refused, kept by sender').first().waitFor();
     await page.locator(`${id('destination')}[data-name="loki/logs"] .st.risk`).waitFor();
   }));
@@ -491,7 +496,7 @@ test('a trace that no node holds is reported as missing', () =>
 
 test('records that a rule drops are named by that rule, and are not shown as a loss', () =>
   on('tenant', 'overview', {}, async (page) => {
-    await page.locator(id('dropped-by')).getByText('Dropped for Loki: 228 by the rule quiet.').waitFor();
+    await page.locator(id('dropped-by')).getByText('Dropped for loki/logs: 228 by the rule quiet.').waitFor();
     assert.equal(await page.locator('.ledger .bad').count(), 0);
   }));
 

@@ -15,6 +15,14 @@ export function connectedProbe(probe) {
   Object.assign(probe, { configured: true, connected: true, socket: SOCKET, since_ms: Date.now() - 900_000 });
   Object.assign(probe.rates, { cpus: times(4, (cpu) => ({ cpu, per_s: 50 + 10 * cpu })), probe_cpu_percent: 0.83 });
   probe.hello = { host: 'n1', kernel: '6.18.5', cpus: 4, hz: 97, start: 'a'.repeat(32), features };
+  probe.files = {
+    sets: [{ name: 'app', files: 2, unread_bytes: 3 << 20 }],
+    files: [
+      { path: '/var/log/app/orders.log', set: 'app', bytes: 8 << 20, unread_bytes: 3 << 20 },
+      { path: '/var/log/app/audit.log', set: 'app', bytes: 4096, unread_bytes: 0 },
+    ],
+    skipped: [],
+  };
   probe.status = {
     ...{ at_ns: Date.now() * 1e6, hz_now: 97, cpus: times(4, (cpu) => ({ cpu, samples: 54_000 })) },
     lost: counters({ ring_full: 0, map_full: 0 }),
@@ -26,7 +34,7 @@ export function connectedProbe(probe) {
       waiting: 1e6,
       files_open: 2,
       files_known: 4,
-      unread: 0,
+      unread: 3 << 20,
       unread_deleted: 0,
     },
     files_refused: counters({ link: 1 }),
@@ -42,7 +50,12 @@ export function connectedProbe(probe) {
 
 function hostileProbe(probe) {
   connectedProbe(probe);
-  const { hello, status } = probe;
+  const { files, hello, status } = probe;
+  files.files[0].path = `/var/log/${MARKUP}/${LONG}`;
+  files.skipped.push({
+    ...{ set: 'app', reason: 'permission', count: 5, bytes: 900, paths: [`/var/log/${MARKUP}`, `/${RTL}/${LONG}`] },
+    ...{ text: 'it is not read, because permission is denied', remedy: 'grant read permission' },
+  });
   hello.features.at(-1).reason = MARKUP + LONG;
   status.lost[0].value = 41;
   status.ends.push({ name: RTL + MARKUP, value: 3 });

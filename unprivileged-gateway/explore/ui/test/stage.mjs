@@ -117,5 +117,7 @@ export async function until(what, condition) {
 }
 
 export const id = (name) => `[data-testid=${name}]`;
+/** Returns the lines of one kind in the list of problems. */
+export const problemOf = (page, kind) => page.locator(`${id('problem')}[data-kind=${kind}]`);
 /** Replaces the thin spaces in formatted numbers with ordinary ones. */
 export const plain = (text) => text.replaceAll('\u2009', ' ');

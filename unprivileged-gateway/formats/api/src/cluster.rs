@@ -1,5 +1,6 @@
 //! The members of the cluster, and the nodes that report to this gateway.
 
+use crate::ProblemList;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -72,12 +73,16 @@ deserializable!(
     /// Undelivered data on a volume that no member has mounted.
     #[derive(PartialEq, Eq)]
     pub struct OrphanedLog {
-        /// The name of the member that left.
+        /// The name of the member, node agent or edge that is gone.
         pub node: String,
         pub records: u64,
         pub bytes: u64,
-        /// The time at which the member left.
+        /// The time at which it left.
         pub since_ms: u64,
+        /// Whether the volume goes away with its node, as that of an ephemeral member or a node agent does. The entry
+        /// then ends after a day.
+        #[serde(default)]
+        pub is_lost: bool,
     }
 
     pub struct OwnersResponse {
@@ -111,6 +116,9 @@ deserializable!(
         pub lag_ms: u64,
         /// The backlog of the destination that is furthest behind.
         pub waiting_bytes: u64,
+        /// The records of that backlog. It is 0 from a version that does not report them.
+        #[serde(default)]
+        pub waiting_records: u64,
         /// Bytes of log files that could not be read.
         pub lost_bytes: u64,
         /// Records that were damaged on disk or dropped without a rule, summed over the destinations.
@@ -121,6 +129,10 @@ deserializable!(
         pub error_age_ms: u64,
         /// The time until its next report, or 0 for 10 s.
         pub interval_ms: u64,
+        /// It is omitted by a version that has no list of problems.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[cfg_attr(test, schemars(with = "ProblemList"))]
+        pub problems: Option<ProblemList>,
     }
 
     pub struct FleetResponse {

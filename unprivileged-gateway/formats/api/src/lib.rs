@@ -39,6 +39,7 @@ mod metrics;
 mod openapi;
 pub mod parameters;
 mod probe;
+mod problems;
 mod profiles;
 mod quarantine;
 mod release;
@@ -52,8 +53,8 @@ mod usage;
 mod wal;
 
 pub use {
-    changes::*, cluster::*, config::*, logs::*, metrics::*, probe::*, profiles::*, quarantine::*, release::*,
-    sampling::*, search::*, services::*, status::*, targets::*, traces::*, usage::*, wal::*,
+    changes::*, cluster::*, config::*, logs::*, metrics::*, probe::*, problems::*, profiles::*, quarantine::*,
+    release::*, sampling::*, search::*, services::*, status::*, targets::*, traces::*, usage::*, wal::*,
 };
 
 deserializable!(

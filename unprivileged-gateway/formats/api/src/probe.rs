@@ -15,6 +15,8 @@ serializable!(
         pub hello: Option<ProbeHello>,
         pub status: Option<ipc::Status>,
         pub rates: ProbeRates,
+        /// The log files at the probe's last scan. It is null if the probe has not reported any.
+        pub files: Option<ipc::FileReport>,
     }
 
     /// Identifies the probe and its machine.

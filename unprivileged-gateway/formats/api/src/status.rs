@@ -1,6 +1,6 @@
 //! The status of the gateway: its sources, WALs and destinations with their counters.
 
-use crate::{CoveredRange, FailedReload};
+use crate::{CoveredRange, FailedReload, FleetNode, ProblemList};
 use std::collections::BTreeMap;
 
 deserializable!(
@@ -9,6 +9,9 @@ deserializable!(
         pub now_ms: u64,
         pub node: NodeStatus,
         pub ready: Readiness,
+        /// The problems of this gateway, and with `nodes` those of all nodes.
+        #[cfg_attr(test, schemars(with = "ProblemList"))]
+        pub problems: Option<ProblemList>,
         pub storage: StorageStatus,
         pub memory: MemoryStatus,
         /// The status of each of the four signals, by its name.
@@ -87,7 +90,12 @@ deserializable!(
 
     /// One node's part of [`AllNodes`].
     pub struct NodeHealth {
+        /// The most urgent problem.
         pub problem: Option<NodeProblem>,
+        /// It is null from a version that has no list of problems.
+        pub problems: Option<ProblemList>,
+        /// The edges that are connected to this member.
+        pub edges: Vec<FleetNode>,
         pub targets: TargetCounts,
         /// The services that have an open incident.
         pub incidents: Vec<String>,
@@ -438,6 +446,9 @@ serializable!(
         /// The number of failed lists and watches since startup.
         #[serde(skip)]
         pub failures: u64,
+        /// Why the API is not used, although the configuration needs it.
+        #[serde(skip)]
+        pub unusable: Option<String>,
     }
 
     /// The state of the connection to the API server.
@@ -461,6 +472,9 @@ serializable!(
         pub listed: bool,
         /// The current error, if any.
         pub trouble: Option<String>,
+        /// The same, unless the kind is not installed or the operator has excluded its namespace.
+        #[serde(skip)]
+        pub failure: Option<String>,
         /// The numbers of added, updated and deleted objects since startup.
         #[serde(skip)]
         pub events: [u64; 3],

@@ -1,6 +1,7 @@
-//! Exports the expiry time of every `cert_file` in the configuration. The files are read once a minute, and only the
-//! first certificate of a chain is examined.
+//! Exports the expiry time of every `cert_file` in the configuration, and lists the certificates, keys and credentials
+//! that `gateway check` would refuse. Only the first certificate of a chain is examined.
 
+use crate::commands::preflight::{PreflightResult, credential_files};
 use arc_swap::ArcSwap;
 use config::Config;
 use net::certificate::expiry;
@@ -9,23 +10,32 @@ use serde_json::Value;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use telemetry::problems::{Finding, Kind, Raised};
 use telemetry::{Expiries, Telemetry};
 use tokio_util::sync::CancellationToken;
 
-const POLL_INTERVAL: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Updates the expiry metrics until `stop` is cancelled.
+/// Reads the files until `stop` is cancelled.
 pub async fn watch_expiry(config: Arc<ArcSwap<Config>>, telemetry: Telemetry, stop: CancellationToken) {
+    let mut _problems: Vec<Raised> = Vec::new();
     loop {
         let current = config.load_full();
         // File access can block, for example on a network file system.
-        let found = tokio::task::spawn_blocking(move || expiries(&current)).await.unwrap_or_default();
+        let reading = tokio::task::spawn_blocking(move || (expiries(&current), credential_files(&current)));
+        let (found, checked) = reading.await.unwrap_or_default();
         telemetry.certificates(found);
+        _problems = checked.into_iter().filter(|file| !file.ok).map(|file| raise(&telemetry, file)).collect();
         tokio::select! {
             () = stop.cancelled() => return,
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
     }
+}
+
+fn raise(telemetry: &Telemetry, PreflightResult { path, text, .. }: PreflightResult) -> Raised {
+    let remedy = "Repair the file. Until then the gateway uses its last valid content, or refuses what needs it.";
+    telemetry.problems().raise(Finding::new(Kind::CredentialUnusable, path, text, remedy))
 }
 
 fn expiries(config: &Config) -> Expiries {

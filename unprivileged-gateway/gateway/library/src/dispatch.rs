@@ -80,6 +80,12 @@ pub fn main(before_serving: fn()) -> ExitCode {
             Ok(loaded) => exit_code(commands::targets::run(&loaded.config, &shown, &mut stdout(), &mut stderr())),
             Err(code) => code,
         },
+        Invocation::Problems { request, scope, format } => match locate(&request) {
+            Ok(loaded) => {
+                exit_code(commands::problems::run(&loaded.config, &scope, format, &mut stdout(), &mut stderr()))
+            }
+            Err(code) => code,
+        },
         Invocation::Top { request, refresh } => match locate(&request) {
             Ok(loaded) => exit_code(commands::top::run(&loaded.config, refresh, &mut io::stdout(), &mut stderr())),
             Err(code) => code,

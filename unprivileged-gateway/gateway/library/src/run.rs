@@ -130,10 +130,11 @@ fn open(loaded: &Loaded) -> Result<Opened, Failure> {
     let http = net::bind::listen("http.listen", config.http.listen).map_err(unavailable)?;
     let http_address = http.local_addr().map_err(unavailable)?;
 
-    let PeerServices { cluster_auth, queries, hand_over_listener, cluster, engine } =
+    let PeerServices { cluster_auth, queries, orphans, hand_over_listener, cluster, engine } =
         open_peer_services(&config, &active_config, &storage, &telemetry, &budget, http_address)?;
 
-    let status = Status::new(&config, storage.store.clone(), budget.clone(), watched.clone(), cluster.clone());
+    let status =
+        Status::new(&config, storage.store.clone(), budget.clone(), watched.clone(), cluster.clone(), orphans.clone());
     let pods = watched.pods.clone();
     if config.kubernetes.is_some() {
         // Incoming records and readiness wait for the first list of pods.
@@ -143,6 +144,7 @@ fn open(loaded: &Loaded) -> Result<Opened, Failure> {
 
     // Create the state of the sources, which outlives reloads.
     let mut listener_context = listener::ListenerContext::new(budget.clone(), Arc::new(telemetry.clone()));
+    listener_context.refused_senders = listener::RefusedSenders::new(telemetry.problems().clone(), pods.clone());
     let members = cluster.clone();
     let remote_write = remote_write::RemoteWriteState::new(move || members.is_member_leaving());
     if config.receive.remote_write.is_some() {
@@ -173,6 +175,7 @@ fn open(loaded: &Loaded) -> Result<Opened, Failure> {
         telemetry,
         cluster,
         queries,
+        orphans,
         targets,
         watched,
         probe,
@@ -191,6 +194,7 @@ fn open(loaded: &Loaded) -> Result<Opened, Failure> {
 struct PeerServices {
     cluster_auth: Option<edge::ClusterAuth>,
     queries: Queries,
+    orphans: leave::OrphanedLogs,
     hand_over_listener: Option<edge::receive::Listener>,
     cluster: Cluster,
     engine: Option<Engine>,
@@ -213,6 +217,8 @@ fn open_peer_services(
     // Load what the previous process has saved: the list of known nodes, and the segments that it has handed over.
     queries.restore_roster(&config.storage.path);
     storage.store.restore_handed_over();
+    let orphaned_after = config.cluster.clone().unwrap_or_default().orphaned_after;
+    let orphans = leave::OrphanedLogs::open(&config.storage.path, orphaned_after);
 
     let edge_parts = edge::receive::Parts {
         intake: &storage.intake,
@@ -224,7 +230,8 @@ fn open_peer_services(
     };
     let (hand_over_listener, hand_over_info) = match &cluster_auth {
         Some(auth) => {
-            let (listener, info) = leave::HandOverListener::open(config, auth, &edge_parts).map_err(unavailable)?;
+            let (listener, info) =
+                leave::HandOverListener::open(config, auth, orphans.clone(), &edge_parts).map_err(unavailable)?;
             (Some(listener), Some(info))
         }
         None => (None, None),
@@ -235,7 +242,7 @@ fn open_peer_services(
     })?;
     queries.connect_samplers(storage.releases.samplers(), cluster.clone());
 
-    Ok(PeerServices { cluster_auth, queries, hand_over_listener, cluster, engine })
+    Ok(PeerServices { cluster_auth, queries, orphans, hand_over_listener, cluster, engine })
 }
 
 /// Everything that [`drain`] has to stop and wait for.
@@ -501,6 +508,7 @@ impl AdminListener {
             pods: services.watched.pods.clone(),
             cluster: cluster.clone(),
             queries: queries.clone(),
+            orphans: services.orphans.clone(),
             wal: Arc::new(StoreAdmin::new(storage.clone(), active_config.clone(), telemetry.clone())),
             node: NodeInfo {
                 name: loaded.config.node.name.clone(),

@@ -8,6 +8,7 @@ use config::Config;
 use discovery::kubernetes;
 use model::signal::Signal;
 use peers::cluster::Cluster;
+use peers::leave::OrphanedLogs;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
@@ -41,6 +42,7 @@ struct Inner {
     budget: Budget,
     kubernetes: kubernetes::WatchOutputs,
     cluster: Cluster,
+    orphans: OrphanedLogs,
     path: String,
     max_bytes: u64,
     phase: AtomicU8,
@@ -55,12 +57,14 @@ impl Status {
         budget: Budget,
         kubernetes: kubernetes::WatchOutputs,
         cluster: Cluster,
+        orphans: OrphanedLogs,
     ) -> Status {
         Status(Arc::new(Inner {
             store,
             budget,
             kubernetes,
             cluster,
+            orphans,
             path: config.storage.path.display().to_string(),
             max_bytes: config.storage.max,
             phase: AtomicU8::new(Phase::Starting as u8),
@@ -140,6 +144,7 @@ impl StatusSource for Status {
             processed,
             kubernetes: self.0.kubernetes.snapshot(),
             cluster: self.0.cluster.snapshot(),
+            lost: self.0.orphans.lost(),
         }
     }
 }

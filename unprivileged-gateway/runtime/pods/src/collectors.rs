@@ -7,19 +7,25 @@
 //! DaemonSet no selector.
 
 use crate::object::Pod;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Returns the nodes for the pods of a DaemonSet. `on_all_nodes` says that it selects all nodes with Linux.
-pub fn expected_nodes(pods: &[Arc<Pod>], namespace: &str, daemon_set: &str, on_all_nodes: bool) -> BTreeSet<Arc<str>> {
+/// Returns the nodes for the pods of a DaemonSet, each with whether that pod exists. `on_all_nodes` says that the
+/// DaemonSet selects all nodes with Linux.
+pub fn expected_nodes(
+    pods: &[Arc<Pod>],
+    namespace: &str,
+    daemon_set: &str,
+    on_all_nodes: bool,
+) -> BTreeMap<Arc<str>, bool> {
     let controller = Some(("DaemonSet".to_owned(), daemon_set.to_owned()));
-    let mut nodes = BTreeSet::new();
+    let mut nodes = BTreeMap::new();
     for pod in pods {
         if pod.controller == controller && *pod.meta.key.namespace == *namespace {
             // A pod that is not scheduled yet names its node only in its affinity.
-            nodes.insert(pod.placement.wanted_node.as_ref().unwrap_or(&pod.node).clone());
+            nodes.insert(pod.placement.wanted_node.as_ref().unwrap_or(&pod.node).clone(), true);
         } else if on_all_nodes && shows_untainted_node(pod) {
-            nodes.insert(pod.node.clone());
+            nodes.entry(pod.node.clone()).or_insert(false);
         }
     }
 
@@ -55,16 +61,17 @@ mod tests {
                 pod.placement.wanted_node = Some("full".into());
             }),
             on("", |_| {}),
+            on("crashing", |_| {}),
             on("plain", |_| {}),
             on("tainted", |pod| pod.placement.tolerates_taints = true),
             on("control-plane", |pod| pod.mirror = Some("1".into())),
             on("windows", |pod| pod.placement.is_for_windows = true),
             on("windows", |_| {}),
         ];
-        let expected = |namespace, on_all| Vec::from_iter(expected_nodes(&pods, namespace, "agent", on_all)).join(" ");
+        let expected = |namespace, on_all| format!("{:?}", expected_nodes(&pods, namespace, "agent", on_all));
 
-        assert_eq!(expected("shop", true), "crashing full plain");
-        assert_eq!(expected("shop", false), "crashing full");
-        assert_eq!(expected("other", false), "");
+        assert_eq!(expected("shop", true), r#"{"crashing": true, "full": true, "plain": false}"#);
+        assert_eq!(expected("shop", false), r#"{"crashing": true, "full": true}"#);
+        assert_eq!(expected("other", false), "{}");
     }
 }

@@ -188,8 +188,8 @@ fn calls(telemetry: &Telemetry) -> Vec<Family> {
     let mut http = Family::histogram("http_server_duration_milliseconds", "Duration of incoming OTLP/HTTP requests.");
     for ((source, signal, status), histogram) in telemetry.0.calls.lock().iter() {
         let (family, labels) = match source {
-            Source::OtlpGrpc => (&mut rpc, grpc_labels(*signal, status)),
-            Source::OtlpHttp => (&mut http, http_labels(*signal, status)),
+            Source::OtlpGrpc => (&mut rpc, grpc_labels(*signal, &status.to_string())),
+            Source::OtlpHttp => (&mut http, http_labels(*signal, &status.to_string())),
             _ => continue,
         };
         family.observe([component(RECEIVER_ID), labels].concat(), histogram.clone());

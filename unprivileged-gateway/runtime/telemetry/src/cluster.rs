@@ -169,7 +169,13 @@ impl ClusterSnapshot {
             observers: 2,
             size_wanted: 0,
             at_work: true,
-            orphans: vec![OrphanedLog { node: "gateway-4".to_owned(), records: 7, bytes: 900, since_ms: 1 }],
+            orphans: vec![OrphanedLog {
+                node: "gateway-4".to_owned(),
+                records: 7,
+                bytes: 900,
+                since_ms: 1,
+                is_lost: false,
+            }],
         }
     }
 }

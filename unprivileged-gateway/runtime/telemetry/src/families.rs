@@ -20,6 +20,7 @@ pub(super) fn own(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<Famil
     families.extend(memory(snapshot));
     families.push(host(telemetry));
     families.push(certificates(telemetry));
+    families.push(telemetry.problems().family());
     families.extend(telemetry.components().families());
     families.extend(telemetry.listeners().families());
     families.extend(telemetry.attributions().families());
@@ -31,6 +32,7 @@ pub(super) fn own(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<Famil
     families.extend(telemetry.sampling().families());
     families.push(telemetry.incidents().family());
     families.extend(telemetry.fleet().families(std::time::Instant::now()));
+    families.extend(crate::fleet::lost_families(&snapshot.lost, telemetry.fleet().has_nodes(), crate::unix_ms()));
     families
 }
 

@@ -6,7 +6,8 @@
 //!
 //! # Where to start
 //!
-//! `source.rs` lists the sources, and `snapshot.rs` names the counters of a destination.
+//! `source.rs` lists the sources, `snapshot.rs` names the counters of a destination, and `problems/mod.rs` says how a
+//! component reports a problem.
 
 mod alloy;
 pub mod attribution;
@@ -28,6 +29,7 @@ mod listeners;
 pub mod logging;
 mod memory;
 mod probe;
+pub mod problems;
 mod remote_storage;
 mod remote_storage_families;
 pub mod rules;
@@ -55,9 +57,9 @@ pub use probe::{FileFault, Probe, ProbeGap};
 pub use remote_storage::RemoteStorage;
 pub use scrape::{Scrapes, Summary};
 pub use snapshot::{
-    BacklogTotals, Condition, DestinationState, DestinationStatus, LedgerSnapshot, LogStatus, MemoryStatus, QUARANTINE,
-    Ready, RecordsAndBytes, Refusal, Rejection, StatusSnapshot, StatusSource, StorageState, StorageStatus, THRESHOLDS,
-    is_recent,
+    BacklogTotals, Condition, DestinationState, DestinationStatus, LedgerSnapshot, LogStatus, LostBacklogs,
+    MemoryStatus, QUARANTINE, Ready, RecordsAndBytes, Refusal, Rejection, StatusSnapshot, StatusSource, StorageState,
+    StorageStatus, THRESHOLDS, is_recent,
 };
 pub use steady_clock::SteadyClock;
 
@@ -115,7 +117,7 @@ struct Inner {
     damaged: Mutex<BTreeMap<(&'static str, String), u64>>,
     recoveries: Mutex<BTreeMap<&'static str, Duration>>,
     commits: Mutex<Commits>,
-    calls: Mutex<BTreeMap<(Source, Signal, String), Histogram>>,
+    calls: Mutex<BTreeMap<(Source, Signal, u16), Histogram>>,
     destinations: Mutex<Vec<Arc<Destination>>>,
     config: Mutex<ConfigLoad>,
     /// Failed reads of host metrics, by collector and reason.
@@ -123,6 +125,7 @@ struct Inner {
     certificates: Mutex<Expiries>,
     spans: Arc<spans::Spans>,
     probe: Probe,
+    problems: problems::Problems,
     listeners: Listeners,
     components: Components,
     span_metrics: SpanMetrics,
@@ -212,6 +215,7 @@ impl Telemetry {
             certificates: Mutex::default(),
             spans: Arc::default(),
             probe: Probe::default(),
+            problems: problems::Problems::default(),
             listeners: Listeners::default(),
             components: Components::default(),
             span_metrics: SpanMetrics::default(),
@@ -296,6 +300,10 @@ impl Telemetry {
         *self.0.certificates.lock() = expiries;
     }
 
+    pub fn certificate_expiries(&self) -> Expiries {
+        self.0.certificates.lock().clone()
+    }
+
     /// Counts a failed read of a host metrics collector.
     pub fn host_unread(&self, collector: &'static str, reason: &'static str) {
         *self.0.host_unread.lock().entry((collector, reason)).or_default() += 1;
@@ -336,10 +344,9 @@ impl Telemetry {
     }
 
     /// Records the duration of a request to a receiver. `status` is the gRPC code or the HTTP status.
-    pub fn call(&self, source: Source, signal: Signal, status: &str, seconds: f64) {
+    pub fn call(&self, source: Source, signal: Signal, status: u16, seconds: f64) {
         let new = || Histogram::new(buckets::CALL_MS);
-        let key = (source, signal, status.to_owned());
-        self.0.calls.lock().entry(key).or_insert_with(new).observe(seconds * 1000.0);
+        self.0.calls.lock().entry((source, signal, status)).or_insert_with(new).observe(seconds * 1000.0);
     }
 
     /// Returns the counters of a destination, and creates them if necessary. They are reset if the destination keeps
@@ -385,6 +392,10 @@ impl Telemetry {
 
     pub fn probe(&self) -> &Probe {
         &self.0.probe
+    }
+
+    pub fn problems(&self) -> &problems::Problems {
+        &self.0.problems
     }
 
     pub fn components(&self) -> &Components {
@@ -457,6 +468,16 @@ impl Telemetry {
             *by_rule.entry(rule.clone()).or_default() += count;
         }
         by_rule
+    }
+
+    /// Returns the records that were dropped independently of any destination, by signal and rule.
+    pub fn dropped_before_delivery(&self) -> BTreeMap<(Signal, String), u64> {
+        self.0.dropped.lock().clone()
+    }
+
+    /// Returns the damage by WAL and kind.
+    pub fn damage(&self) -> BTreeMap<(&'static str, String), u64> {
+        self.0.damaged.lock().clone()
     }
 
     /// Returns the damage by kind, summed over all WALs.

@@ -1,7 +1,7 @@
 //! A consistent snapshot of the WALs and destinations, from which the metrics, the status and the web UI are built.
 
 use crate::destination_info::{DestinationInfo, Pace, RECENT_S};
-use api::{DestinationTotals, FailingTenant, KubernetesSnapshot, LastError, Suspects, Waiting};
+use api::{DestinationTotals, FailingTenant, KubernetesSnapshot, LastError, OrphanedLog, Suspects, Waiting};
 use model::signal::Signal;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,6 +28,16 @@ pub struct StatusSnapshot {
     pub processed: crate::Processed,
     /// This is `None` for a standalone gateway.
     pub cluster: Option<crate::cluster::ClusterSnapshot>,
+    pub lost: LostBacklogs,
+}
+
+/// The backlogs that have gone away with a node agent, an edge or an ephemeral member.
+#[derive(Clone, Debug, Default)]
+pub struct LostBacklogs {
+    /// Those of the last day.
+    pub listed: Vec<OrphanedLog>,
+    /// The number that this process has learnt of.
+    pub total: u64,
 }
 
 impl StatusSnapshot {

@@ -71,8 +71,8 @@ fn populated() -> (Telemetry, StatusSnapshot) {
     telemetry.host_unread("pressure", "missing");
     telemetry.certificates([(("http.tls".to_owned(), "/etc/bulkhead/page.pem".to_owned()), 1_900_000_000)].into());
     telemetry.committed(Signal::Logs.name(), 0.002);
-    telemetry.call(Source::OtlpGrpc, Signal::Logs, "0", 0.003);
-    telemetry.call(Source::OtlpHttp, Signal::Traces, "503", 0.003);
+    telemetry.call(Source::OtlpGrpc, Signal::Logs, 0, 0.003);
+    telemetry.call(Source::OtlpHttp, Signal::Traces, 503, 0.003);
     telemetry.config_loaded("ab12");
     telemetry.sampling().set(api::SamplerStatus {
         destination: "otlp/tempo".into(),

@@ -18,6 +18,7 @@ use crate::discovered::Source;
 use crate::job::joined;
 use crate::object_cache::ObjectCache;
 use crate::provider::{Inputs, Needs, Provider};
+use crate::relabel::Outcome;
 use crate::relabel_cache::{Identified, Identity, RelabelCache};
 use crate::role::attached::Attached;
 use crate::role::pod::PodPort;
@@ -28,6 +29,7 @@ use model::names::Names;
 use pods::meta_labels::{sanitised, write_address};
 use pods::object::Pod;
 use std::sync::Arc;
+use telemetry::problems::Tally;
 
 /// The `job` label of these targets. Alloy sets the same value if its component has this name.
 pub const JOB: &str = "prometheus.scrape.annotated_pods";
@@ -62,7 +64,7 @@ impl AnnotatedPods {
     /// Returns the job `annotated_pods`, which is the same `Arc` as in the last round if nothing changed.
     pub fn job(&mut self, pods: &ObjectCache<Pod>) -> Arc<Job> {
         let asking = pods.iter().filter(|pod| annotation(pod, "prometheus_io_scrape").is_some_and(may_enable));
-        let mut asking: Vec<_> = asking.filter(|pod| !is_one_of(pod, &self.exclude_apps)).collect();
+        let (excluded, mut asking): (Vec<_>, Vec<_>) = asking.partition(|pod| is_one_of(pod, &self.exclude_apps));
         let found = asking.iter().copied().flat_map(annotated_ports);
         let collector = self.cache.round(found, &self.defaults, &self.rules, self.settings.keep_dropped);
         let job = collector.into_job("annotated_pods".into(), self.settings.clone());
@@ -70,7 +72,27 @@ impl AnnotatedPods {
         asking.retain(|pod| !pod.has_ended());
         let notices =
             invalid_values(&asking, "prometheus.io/", |pod, field| annotation(pod, &format!("prometheus_io_{field}")));
-        Job { notice: joined(notices), ..job }.or_unchanged(&mut self.job)
+        let annotated_pods = Some(self.tally(&asking, &excluded));
+        Job { notice: joined(notices), annotated_pods, ..job }.or_unchanged(&mut self.job)
+    }
+
+    /// Counts the pods that can be scraped now, and those of them that have got a target in the last round.
+    fn tally(&self, asking: &[&Arc<Pod>], excluded: &[&Arc<Pod>]) -> Tally {
+        let is_running = |pod: &Pod| !pod.has_ended() && !pod.ips.is_empty();
+        let excluded = excluded.iter().filter(|pod| is_running(pod)).count() as u64;
+        let mut tally = Tally { total: excluded, collected: 0, excluded };
+
+        for pod in asking.iter().filter(|pod| is_running(pod)) {
+            let ports = annotated_ports(pod);
+            let outcomes: Vec<&Outcome> = ports.iter().filter_map(|port| self.cache.outcome(port)).collect();
+            tally.total += 1;
+            if outcomes.iter().any(|outcome| matches!(outcome, Outcome::Target(_))) {
+                tally.collected += 1;
+            } else if outcomes.iter().any(|outcome| matches!(outcome, Outcome::Dropped(_))) {
+                tally.excluded += 1;
+            }
+        }
+        tally
     }
 }
 

@@ -5,6 +5,7 @@
 pub use crate::http_list::{ListBody, ListClient, ListError};
 
 use crate::http_list::{HttpList, URL_LABEL};
+use crate::job::Emptiness;
 use crate::job_template::JobTemplate;
 use crate::lookup::{ListSource, Lookup, LookupClients, LookupResult, TargetList};
 use crate::relabel_cache::RelabelCache;
@@ -94,7 +95,7 @@ impl ListedJob {
         let job = self.template.relabel(found, &mut self.cache).with_problem(self.list.problem.clone());
         let reason =
             if has_result { "the server returned no targets" } else { "waiting for the server's first response" };
-        Arc::new(job.explained(|| reason.to_owned()))
+        Arc::new(job.explained(|| Emptiness::Idle(reason.to_owned())))
     }
 }
 

@@ -10,6 +10,7 @@ use model::names::Names;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use telemetry::problems::Tally;
 use tokio::sync::watch;
 
 /// Targets that are scraped in the same way ("scrape pool" in Prometheus).
@@ -31,6 +32,18 @@ pub struct Job {
     pub notice: Option<String>,
     /// Tells users why the job has no targets. It is only set if there is no `problem`.
     pub empty_reason: Option<String>,
+    /// Whether that reason is probably a mistake.
+    pub is_mismatched: bool,
+    /// Compares the pods whose annotations ask for this job with those that have a target.
+    pub annotated_pods: Option<Tally>,
+}
+
+/// Why discovery has found nothing.
+pub(crate) enum Emptiness {
+    /// There is nothing to scrape at present, as for a service without pods.
+    Idle(String),
+    /// The job names labels or a port that nothing has.
+    Mismatch(String),
 }
 
 impl Job {
@@ -44,6 +57,8 @@ impl Job {
             problem: None,
             notice: None,
             empty_reason: None,
+            is_mismatched: false,
+            annotated_pods: None,
         }
     }
 
@@ -53,13 +68,19 @@ impl Job {
     }
 
     /// Sets `empty_reason` if the job has no targets. `search` is called only if no target was dropped either.
-    pub(crate) fn explained(self, search: impl FnOnce() -> String) -> Job {
-        let empty_reason = (self.targets.is_empty() && self.problem.is_none()).then(|| match self.dropped_total {
+    pub(crate) fn explained(self, search: impl FnOnce() -> Emptiness) -> Job {
+        if !self.targets.is_empty() || self.problem.is_some() {
+            return self;
+        }
+        let emptiness = match self.dropped_total {
             0 => search(),
-            1 => "the relabelling rules drop the only target that was found".to_owned(),
-            count => format!("the relabelling rules drop all {count} targets that were found"),
-        });
-        Job { empty_reason, ..self }
+            1 => Emptiness::Idle("the relabelling rules drop the only target that was found".to_owned()),
+            count => Emptiness::Idle(format!("the relabelling rules drop all {count} targets that were found")),
+        };
+        match emptiness {
+            Emptiness::Idle(reason) => Job { empty_reason: Some(reason), ..self },
+            Emptiness::Mismatch(reason) => Job { empty_reason: Some(reason), is_mismatched: true, ..self },
+        }
     }
 
     /// Returns the job of the last round if this one is no different, and remembers the result in `last`.
@@ -76,6 +97,7 @@ impl Job {
             |job: &Job| (job.problem.clone(), job.notice.clone(), job.empty_reason.clone(), job.dropped_total);
         same_settings
             && messages(self) == messages(other)
+            && self.annotated_pods == other.annotated_pods
             && self.targets.len() == other.targets.len()
             && self.targets.iter().zip(&other.targets).all(|(one, other)| Arc::ptr_eq(one, other))
             && self.dropped.iter().zip(&other.dropped).all(|(one, other)| one.discovered.is(&other.discovered))

@@ -104,7 +104,18 @@ impl Collector {
             total => format!("{why}; {} more targets cannot be scraped", total - 1),
         });
         let Collector { targets, dropped, dropped_total, .. } = self;
-        Job { id, settings, targets, dropped, dropped_total, problem, notice: None, empty_reason: None }
+        Job {
+            id,
+            settings,
+            targets,
+            dropped,
+            dropped_total,
+            problem,
+            notice: None,
+            empty_reason: None,
+            is_mismatched: false,
+            annotated_pods: None,
+        }
     }
 }
 

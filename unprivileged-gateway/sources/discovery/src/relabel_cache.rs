@@ -67,6 +67,11 @@ impl RelabelCache {
         collector
     }
 
+    /// Returns the outcome of a target in the last round.
+    pub(crate) fn outcome(&self, found: &impl Identified) -> Option<&Outcome> {
+        self.0.get(&found.identity())
+    }
+
     pub(crate) fn clear(&mut self) {
         self.0.clear();
     }

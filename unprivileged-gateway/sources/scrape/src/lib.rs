@@ -17,6 +17,7 @@ mod denied;
 pub mod host;
 mod local_scrape;
 mod metrics;
+mod problems;
 pub mod profiles;
 pub mod schedule;
 pub mod scrape_loop;

@@ -12,6 +12,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use store::intake::{FrameSink, IncomingFrame};
+use telemetry::problems::{Finding, Kind, Raised};
 use telemetry::source::Source;
 use telemetry::{Telemetry, now_ns};
 use tokio::time::MissedTickBehavior;
@@ -56,6 +57,7 @@ impl<I: FrameSink> LocalScrape<I> {
         let mut ticks = tokio::time::interval(interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut last = Arc::<PreviousScrape>::default();
+        let mut failure = None;
         let unsynced = Unsynced::default();
         loop {
             tokio::select! {
@@ -65,7 +67,7 @@ impl<I: FrameSink> LocalScrape<I> {
             // A sync that never returns must not keep the process from exiting.
             tokio::select! {
                 () = stop.cancelled() => break,
-                () = self.once(&mut last, &unsynced, interval) => {}
+                () = self.once(&mut last, &mut failure, &unsynced, interval) => {}
             }
         }
 
@@ -106,7 +108,13 @@ impl<I: FrameSink> LocalScrape<I> {
     }
 
     /// Scrapes the target. If this is cancelled, `last` has the series of the last frame that was appended.
-    async fn once(&self, last: &mut Arc<PreviousScrape>, unsynced: &Unsynced, interval: Duration) {
+    async fn once(
+        &self,
+        last: &mut Arc<PreviousScrape>,
+        failure: &mut Option<Raised>,
+        unsynced: &Unsynced,
+        interval: Duration,
+    ) {
         let deadline = unsynced::deadline(tokio::time::Instant::now(), interval);
         let target = self.target.clone();
         let instance = self.instance.clone();
@@ -117,6 +125,12 @@ impl<I: FrameSink> LocalScrape<I> {
             *last = Arc::default();
             return;
         };
+
+        *failure = scraped.error.as_ref().map(|why| {
+            let subject = format!("the job {}", self.target.job());
+            let remedy = "Check the paths in its section of `scrape`, and that they are mounted.";
+            self.telemetry.problems().raise(Finding::new(Kind::TargetDown, subject, why, remedy))
+        });
 
         let source = self.target.source();
         let items = scraped.items;
@@ -150,6 +164,7 @@ struct Scraped {
     items: u32,
     cut: u32,
     at_ns: u64,
+    error: Option<String>,
 }
 
 /// Reads a target once and encodes its samples as a request.
@@ -181,7 +196,13 @@ fn scrape(target: &dyn LocalTarget, instance: &str, before: &PreviousScrape, at_
         writer.sample(name, &[], value, at_ms);
     }
     let items = writer.samples();
-    Scraped { last: PreviousScrape { raw: writer.finish(), hashes }, items, cut, at_ns }
+    Scraped {
+        last: PreviousScrape { raw: writer.finish(), hashes },
+        items,
+        cut,
+        at_ns,
+        error: read.err().map(|why| why.to_string()),
+    }
 }
 
 /// Writes staleness markers for the series of the last scrape that are missing from this one.

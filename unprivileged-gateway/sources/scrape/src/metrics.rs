@@ -161,6 +161,10 @@ impl<I: FrameSink> MetricsScraper<I> {
         if sums.skipped() == sums.kept {
             return Err(ScrapeFailure::Target(format!("no samples were stored: {text}")));
         }
+        // Exporters often repeat a series or an old timestamp, which loses nothing.
+        if is_cut || sums.too_large + sums.too_many + sums.too_far_ahead > 0 {
+            crate::problems::note_incomplete(&self.telemetry, &scrape.watched, &text);
+        }
         let _ = scrape.warning.set(text);
         Ok(())
     }

@@ -29,7 +29,17 @@ impl BacklogReporter {
         }
         self.number += 1;
         self.last = Some((Instant::now(), records > 0));
-        let own = BacklogReport { member: me.clone(), incarnation, number: self.number, records, bytes };
-        Some([vec![own], info.orphans.take_relayed()].concat())
+
+        let of_member = BacklogReport { member: me.clone(), incarnation, number: self.number, records, bytes };
+        let mut reports = match &info.ephemeral_disk {
+            None => vec![of_member],
+            // No volume remains under the member's name, so the backlog is reported under that of the disk.
+            Some(disk) => {
+                let of_disk = BacklogReport::of_disk(me, disk, telemetry::unix_ms(), records, bytes);
+                vec![BacklogReport { records: 0, bytes: 0, ..of_member }, info.orphans.refresh_disk(of_disk)]
+            }
+        };
+        reports.extend(info.orphans.take_relayed(reports.len()));
+        Some(reports)
     }
 }

@@ -90,6 +90,8 @@ pub struct HandOverInfo {
     /// The UDP port of the hand-over listener, or 0 if there is none.
     pub port: u16,
     pub orphans: OrphanedLogs,
+    /// The ID of this member's disk, if that goes away with the member.
+    pub ephemeral_disk: Option<String>,
     /// Returns the records and stored bytes that would remain on this member's volume if it exited now.
     pub backlog: Box<dyn Fn() -> (u64, u64) + Send + Sync>,
 }

@@ -12,6 +12,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use telemetry::cluster::ClusterSnapshot;
+use telemetry::problems::{Finding, Kind, Observations};
 use tokio::time::{Instant, timeout_at};
 
 /// The timeout for fetching the other members' views.
@@ -20,6 +21,8 @@ const COMPARE_MAX: Duration = Duration::from_millis(2500);
 const MATCHES_MAX: usize = 100;
 /// The maximum number of orphaned WALs that the notice lists.
 const ORPHANS_NAMED_MAX: usize = 10;
+/// A new member has joined within this time after it has got its address.
+const JOINING: Duration = Duration::from_secs(45);
 
 fn peer(member: &Member) -> Peer {
     let info = &member.info;
@@ -51,7 +54,7 @@ impl Cluster {
             observers: self.0.registries.lock().len() as u64,
             size_wanted: membership.config.wait_for_size.into(),
             at_work: table.idle.is_none(),
-            orphans: self.orphans(),
+            orphans: self.orphaned_volumes(),
         })
     }
 
@@ -109,6 +112,26 @@ impl Cluster {
         self.0.hand_over.as_ref().map(|hand_over| hand_over.orphans.all()).unwrap_or_default()
     }
 
+    /// Returns the orphans whose volume can return.
+    fn orphaned_volumes(&self) -> Vec<OrphanedLog> {
+        self.orphans().into_iter().filter(|orphan| !orphan.is_lost).collect()
+    }
+
+    /// Reports why this member scrapes no clustered targets, or may scrape the wrong ones.
+    pub fn observe(&self, observed: &mut Observations) {
+        if let Some(notice) = self.targets_notice() {
+            let remedy =
+                "Check that the other members run, reach this one, and have the same name and key of the cluster.";
+            observed.add(Finding::new(Kind::ClusterIncomplete, "cluster", notice, remedy).after(JOINING));
+        }
+    }
+
+    /// Whether a member of this name takes part in the work, and so is neither starting nor stopping.
+    pub fn has_participant(&self, name: &str) -> bool {
+        let table = self.0.table.load();
+        table.members.iter().any(|member| *member.info.name == *name && member.info.state == MemberState::Participant)
+    }
+
     fn each_target(&self, mut visit: impl FnMut(&Job, &Target)) {
         let registries: Vec<_> = self.0.registries.lock().iter().map(|(registry, _)| registry.clone()).collect();
         for job in registries.iter().flat_map(|registry| registry.jobs().into_values()) {
@@ -136,7 +159,7 @@ impl Cluster {
     }
 
     fn orphans_notice(&self) -> Option<String> {
-        let orphans = Some(self.orphans()).filter(|orphans| !orphans.is_empty())?;
+        let orphans = Some(self.orphaned_volumes()).filter(|orphans| !orphans.is_empty())?;
         let describe = |orphan: &OrphanedLog| {
             format!("{} ({} {})", orphan.node, orphan.records, if orphan.records == 1 { "record" } else { "records" })
         };

@@ -119,6 +119,7 @@ impl HandOverListener {
     pub fn open(
         config: &Config,
         cluster_auth: &ClusterAuth,
+        orphans: OrphanedLogs,
         parts: &Parts<'_>,
     ) -> Result<(Listener, HandOverInfo), HandOverListenError> {
         let cluster = config.cluster.clone().unwrap_or_default();
@@ -126,22 +127,16 @@ impl HandOverListener {
             Transport::UdpTcp => cluster.listen.ip(),
             Transport::Http => config.http.listen.ip(),
         };
-        let orphans = OrphanedLogs::open(&config.storage.path, cluster.orphaned_after);
         let at = SocketAddr::new(ip, cluster.hand_over_port);
         let listener = Listener::bind_hand_over(at, cluster_auth.clone(), orphans.clone(), parts)?;
         let port = listener.local_addr().map_or(0, |at| at.port());
         let store = parts.intake.store().clone();
-        let is_ephemeral = config.storage.ephemeral;
-        // An ephemeral disk is deleted with the member, so it never holds an orphaned backlog.
+        let ephemeral_disk = config.storage.ephemeral.then(|| store.directory().node().to_string());
         let backlog = move || {
-            if is_ephemeral {
-                (0, 0)
-            } else {
-                let UndeliveredRest { records, bytes, .. } = waiting(&store);
-                (records, bytes)
-            }
+            let UndeliveredRest { records, bytes, .. } = waiting(&store);
+            (records, bytes)
         };
-        Ok((listener, HandOverInfo { port, orphans, backlog: Box::new(backlog) }))
+        Ok((listener, HandOverInfo { port, orphans, ephemeral_disk, backlog: Box::new(backlog) }))
     }
 }
 

@@ -9,7 +9,7 @@ use super::message::{
     Open, PACK_BYTES_MAX, Partial, PendingDestination, Permission, Piece, QueryOffer, RANGES_MAX, Ready, Reason,
     Refused, Report, StoredUpTo, UndeliveredRest, Welcome,
 };
-use api::NodeReport;
+use api::{NodeReport, ProblemList};
 use model::Malformed;
 use model::signal::Signal;
 use store::hand_over::Offer;
@@ -19,13 +19,15 @@ use wal::{Codec, DestinationId, Epoch, NodeId, PAYLOAD_BYTES_MAX};
 pub const HEAD_BYTES: usize = 8;
 /// The maximum size of a message without its payload.
 pub const BODY_BYTES_MAX: usize = 2_048;
+/// The same for a report, which ends with a list of problems.
+const REPORT_BYTES_MAX: usize = BODY_BYTES_MAX + telemetry::problems::REPORTED_BYTES_MAX;
 /// The maximum length of a string in a message. Longer ones are truncated.
 const TEXT_BYTES_MAX: usize = 512;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MessageHeader {
     kind: u8,
-    /// The size of the message, which is at most [`BODY_BYTES_MAX`].
+    /// The size of the message, which is at most [`BODY_BYTES_MAX`] except for a report.
     pub body: usize,
     /// The size of the payload, which is at most [`PAYLOAD_BYTES_MAX`]. Only frames, pieces, bundles and packs have
     /// one.
@@ -59,7 +61,8 @@ impl MessageHeader {
         if !(1..=ISSUED).contains(&kind) || zero != 0 {
             return bad("unknown message kind", 0);
         }
-        if head.body > BODY_BYTES_MAX {
+        let body_max = if kind == REPORT { REPORT_BYTES_MAX } else { BODY_BYTES_MAX };
+        if head.body > body_max {
             return bad("the message exceeds the maximum size", 2);
         }
         let bulk_max = match kind {
@@ -184,6 +187,8 @@ impl Message {
                     last_error,
                     error_age_ms,
                     interval_ms,
+                    waiting_records,
+                    problems,
                 } = report;
                 for v in &[lag_ms, waiting_bytes, lost_bytes, lost_records, error_age_ms] {
                     out.extend(v.to_le_bytes());
@@ -191,7 +196,10 @@ impl Message {
                 for value in &[name, version, last_error] {
                     text(&mut out, value);
                 }
-                out.extend([interval_ms, sent_ms].into_iter().flat_map(|number| number.to_le_bytes()));
+                out.extend([interval_ms, sent_ms, waiting_records].into_iter().flat_map(|number| number.to_le_bytes()));
+                if let Some(problems) = problems {
+                    blob(&mut out, &problems_as_json(problems));
+                }
                 REPORT
             }
             Message::Open(open) => {
@@ -245,6 +253,11 @@ fn epoch(out: &mut Vec<u8>, epoch: Epoch) {
 
 fn text(out: &mut Vec<u8>, text: &str) {
     blob(out, text.get(..text.floor_char_boundary(TEXT_BYTES_MAX)).unwrap_or_default().as_bytes());
+}
+
+/// A healthy edge sends no bytes for its list, because its link may be metered.
+fn problems_as_json(list: &ProblemList) -> Vec<u8> {
+    if *list == ProblemList::default() { Vec::new() } else { serde_json::to_vec(list).unwrap_or_default() }
 }
 
 fn blob(out: &mut Vec<u8>, bytes: &[u8]) {
@@ -307,6 +320,31 @@ impl Fields<'_> {
         let (blob, rest) = self.0.split_at_checked(len)?;
         self.0 = rest;
         Some(blob)
+    }
+
+    fn report(&mut self) -> Option<Report> {
+        let mut node = NodeReport {
+            lag_ms: self.u64()?,
+            waiting_bytes: self.u64()?,
+            lost_bytes: self.u64()?,
+            lost_records: self.u64()?,
+            error_age_ms: self.u64()?,
+            name: self.text()?,
+            version: self.text()?,
+            last_error: self.text()?,
+            ..NodeReport::default()
+        };
+
+        // Earlier versions end before one of these fields.
+        node.interval_ms = self.u64().unwrap_or(0);
+        let sent_ms = self.u64().unwrap_or(0);
+        node.waiting_records = self.u64().unwrap_or(0);
+        node.problems = match self.blob() {
+            None => None,
+            Some([]) => Some(ProblemList::default()),
+            Some(json) => Some(serde_json::from_slice(json).ok()?),
+        };
+        Some(Report { node, sent_ms })
     }
 
     fn begin(&mut self) -> Option<Begin> {
@@ -423,21 +461,7 @@ impl Fields<'_> {
                 token: self.blob()?.to_vec(),
             }),
             ISSUED => Message::Issued(self.blob()?.to_vec()),
-            REPORT => Message::Report(Report {
-                node: NodeReport {
-                    lag_ms: self.u64()?,
-                    waiting_bytes: self.u64()?,
-                    lost_bytes: self.u64()?,
-                    lost_records: self.u64()?,
-                    error_age_ms: self.u64()?,
-                    name: self.text()?,
-                    version: self.text()?,
-                    last_error: self.text()?,
-                    // Earlier versions end here.
-                    interval_ms: self.u64().unwrap_or(0),
-                },
-                sent_ms: self.u64().unwrap_or(0),
-            }),
+            REPORT => Message::Report(self.report()?),
             _ => return None,
         })
     }
@@ -500,6 +524,8 @@ mod tests {
                     lost_records: 4,
                     last_error: "503".into(),
                     error_age_ms: 5,
+                    waiting_records: 8,
+                    problems: Some(ProblemList::default()),
                 },
             }),
         ]
@@ -527,7 +553,7 @@ mod tests {
                     (&message, bytes.len() - cut),
                     (Message::Welcome(_), 1..=3 | 5 | 6 | 10)
                         | (Message::Hello(_), 1 | 2)
-                        | (Message::Report(_), 1..=16)
+                        | (Message::Report(_), 1..=26)
                 );
                 assert_eq!(read(&short).is_ok(), is_older, "{message:?} cut at {cut}");
             }
@@ -537,6 +563,25 @@ mod tests {
             longer[2..4].copy_from_slice(&((bytes.len() + 3 - HEAD_BYTES) as u16).to_le_bytes());
             assert_eq!(read(&longer), Ok((message, bulk)));
         }
+    }
+
+    #[test]
+    fn a_report_with_the_longest_texts_and_list_of_problems_reads_back() {
+        let long = "x".repeat(TEXT_BYTES_MAX);
+        let problem = api::Problem { text: "y".repeat(100), ..api::Problem::default() };
+        let list = ProblemList { problems: vec![problem; 100], ..ProblemList::default() };
+        let problems = Some(telemetry::problems::for_report(list));
+        let node = NodeReport {
+            name: long.clone(),
+            version: long.clone(),
+            last_error: long,
+            problems,
+            ..NodeReport::default()
+        };
+
+        let message = Message::Report(Report { node, sent_ms: 1 });
+        assert!(message.bytes(0).len() > 5 * BODY_BYTES_MAX);
+        assert_eq!(read(&message.bytes(0)), Ok((message, 0)));
     }
 
     /// The expected bytes are copied from docs/wire.md, so a change of the layout must update both.

@@ -12,7 +12,9 @@ use wal::{Codec, Epoch, NodeId};
 pub const VERSION: u16 = 1;
 /// The [`Welcome::revision`] of this release. From 1 on, a core accepts [`Message::Open`] and [`Message::Pack`], reads
 /// the labels that come with a file, and keeps a silent connection for longer than 10 s.
-pub const REVISION: u8 = 1;
+pub const REVISION: u8 = 2;
+/// From this revision on, a core accepts a [`Report`] with a list of problems, which is larger than other messages.
+pub const REVISION_OF_PROBLEMS: u8 = 2;
 /// The maximum decompressed size of a pack. A connection that lasts for one pack makes progress.
 pub const PACK_BYTES_MAX: usize = 64 << 10;
 /// The maximum number of ranges in [`Ready::held`], and of the separate ranges that a core stores for one stream.

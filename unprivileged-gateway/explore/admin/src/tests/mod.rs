@@ -120,6 +120,7 @@ fn fixture_of(
         targets: targets::fake(),
         cluster,
         queries: Default::default(),
+        orphans: peers::leave::OrphanedLogs::open(std::path::Path::new("/nonexistent"), std::time::Duration::MAX),
         wal,
         node: NodeInfo { name: "n1".to_owned(), id: "ab".repeat(16), role: "node" },
         reloads: ReloadHandle::new(config_status()).0,

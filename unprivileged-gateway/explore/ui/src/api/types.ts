@@ -530,10 +530,15 @@ export interface ClusterResponse {
 /** Undelivered data on a volume that no member has mounted. */
 export interface OrphanedLog {
   bytes: number;
-  /** The name of the member that left. */
+  /**
+   * Whether the volume goes away with its node, as that of an ephemeral member or a node agent does. The
+   * entry then ends after a day.
+   */
+  is_lost: boolean;
+  /** The name of the member, node agent or edge that is gone. */
   node: string;
   records: number;
-  /** The time at which the member left. */
+  /** The time at which it left. */
   since_ms: number;
 }
 export interface HashRing {
@@ -629,6 +634,11 @@ export interface ConnectedEdge {
   name: string;
   since_ms: number;
 }
+export interface Cost {
+  amount: number;
+  /** The unit, such as `records waiting`, `records lost`, `bytes unread` or `requests refused`. */
+  unit: string;
+}
 export interface CountGroup {
   /** The number of records in each column. */
   columns: number[];
@@ -682,6 +692,19 @@ export interface CountGroup1 {
   p99_ms: number | null;
   /** The value of each field. It is empty if the records do not have the field. */
   values: string[];
+}
+/** Compares the containers, monitors, annotated pods or nodes that exist with those that are collected. */
+export interface Coverage {
+  collected: number;
+  /** The number that the operator has excluded. */
+  excluded: number;
+  /** Whether all members count the same objects, so that their figures are not added. */
+  is_shared: boolean;
+  of: 'containers' | 'monitors' | 'annotated_pods' | 'nodes';
+  /** The figures in words, such as `logs of 41 of 43 containers`. */
+  text: string;
+  /** The number that exist. */
+  total: number;
 }
 /** The range of receive times that the local view covers. Both ends are zero while it is empty. */
 export interface CoveredRange {
@@ -867,6 +890,7 @@ export interface StatusResponse {
   now_ms: number;
   /** The latest times since the start in which a destination has accepted nothing, oldest first. */
   outages: Outage[];
+  problems: ProblemList;
   quarantine: QuarantineStatus;
   ready: Readiness;
   /** The stages of `process`, in their order. Each group of statements counts for itself. */
@@ -940,6 +964,46 @@ export interface AllNodes1 {
   targets: TargetCounts;
   /** The number of the other nodes that have a problem, and the 20 most urgent of them. */
   with_problems: number;
+}
+/** The problems of this gateway, and with `nodes` those of all nodes. */
+export interface ProblemList {
+  /** What is collected, compared with what Kubernetes says exists. */
+  coverage: Coverage[];
+  /** The number of further problems, for which the list has no room. */
+  omitted: number;
+  /** The problems, most urgent first. */
+  problems: Problem[];
+}
+/** One cause, with all the files, senders or other subjects that it affects. */
+export interface Problem {
+  /** Tells apart the problems of one kind. Its form may change between versions. */
+  cause: string;
+  /** What is lost, refused or waiting, if that is known. */
+  cost: Cost | null;
+  /** The number of affected subjects. */
+  count: number;
+  /** Some of the other subjects. */
+  examples: string[];
+  /** Whether records were lost, or a WAL refuses them or soon will. */
+  is_at_risk: boolean;
+  /** The value of the label `kind` of `bulkhead_problems`, such as `file_skipped`. */
+  kind: string;
+  /** The affected node, or the first of them. */
+  node: string;
+  /** The number of affected nodes. */
+  node_count: number;
+  /** Some of the other affected nodes. */
+  other_nodes: string[];
+  /** What to do. */
+  remedy: string;
+  /** The start, on the clock of the node. */
+  since_ms: number;
+  /** What is affected, such as a path, a sender, a scrape job or a destination. */
+  subject: string;
+  /** What has happened to `subject`. */
+  text: string;
+  /** The kind in a few words. */
+  title: string;
 }
 export interface QuarantineStatus {
   /** The number of records that destinations rejected permanently and that are still kept. */
@@ -1171,6 +1235,40 @@ export interface Searched2 {
   /** The number of damaged records in the searched part. */
   unreadable: number;
 }
+/** The state of the log files at the last scan. */
+export interface FileReport {
+  /** Some of the open files, those with the most unread bytes first. */
+  files: OpenFile[];
+  sets: FileSet[];
+  skipped: SkippedPaths[];
+}
+export interface OpenFile {
+  bytes: number;
+  path: string;
+  set: string;
+  unread_bytes: number;
+}
+/** A named group of files: `pods`, `docker`, or one `--files NAME`. */
+export interface FileSet {
+  /** The number of its open files. */
+  files: number;
+  name: string;
+  unread_bytes: number;
+}
+/** The files, directories or patterns of one set that are not read for one reason. */
+export interface SkippedPaths {
+  /** The size of those files whose size is known. */
+  bytes: number;
+  count: number;
+  /** The first few of the paths. */
+  paths: string[];
+  /** `missing_directory`, `no_match`, or a `reason` of `bulkhead_probe_files_refused_total`. */
+  reason: string;
+  remedy: string;
+  set: string;
+  /** What has happened, phrased to follow a path. */
+  text: string;
+}
 /** A node with its latest report. Counts begin at the node's start. */
 export interface FleetNode {
   /** How far an edge's clock is ahead of this gateway's, if it is known. */
@@ -1191,11 +1289,23 @@ export interface FleetNode {
   /** Records that were damaged on disk or dropped without a rule, summed over the destinations. */
   lost_records: number;
   name: string;
+  problems?: ProblemList1;
   report_age_ms: number;
   state: NodeState;
   version: string;
   /** The backlog of the destination that is furthest behind. */
   waiting_bytes: number;
+  /** The records of that backlog. It is 0 from a version that does not report them. */
+  waiting_records: number;
+}
+/** It is omitted by a version that has no list of problems. */
+export interface ProblemList1 {
+  /** What is collected, compared with what Kubernetes says exists. */
+  coverage: Coverage[];
+  /** The number of further problems, for which the list has no room. */
+  omitted: number;
+  /** The problems, most urgent first. */
+  problems: Problem[];
 }
 export interface FleetResponse {
   /** The nodes, most urgent first. */
@@ -1329,12 +1439,26 @@ export interface MapNode {
 /** One node's part of [`AllNodes`]. */
 export interface NodeHealth {
   destinations: DestinationStatus[];
+  /** The edges that are connected to this member. */
+  edges: FleetNode[];
   /** The services that have an open incident. */
   incidents: string[];
   outages: Outage[];
+  /** The most urgent problem. */
   problem: NodeProblem | null;
+  /** It is null from a version that has no list of problems. */
+  problems: ProblemList2 | null;
   refused: { [k: string]: number };
   targets: TargetCounts;
+}
+/** The problems of one node, or of all nodes. */
+export interface ProblemList2 {
+  /** What is collected, compared with what Kubernetes says exists. */
+  coverage: Coverage[];
+  /** The number of further problems, for which the list has no room. */
+  omitted: number;
+  /** The problems, most urgent first. */
+  problems: Problem[];
 }
 export interface OwnersResponse {
   matches: TargetOwner[];
@@ -1454,6 +1578,8 @@ export interface ProbeRates {
 export interface ProbeResponse {
   configured: boolean;
   connected: boolean;
+  /** The log files at the probe's last scan. It is null if the probe has not reported any. */
+  files: FileReport | null;
   /** The probe that connected last. It is kept after the probe disconnects, as is `status`. */
   hello: ProbeHello | null;
   last_error: LastError | null;
@@ -1525,6 +1651,18 @@ export interface CapabilitySets1 {
   inheritable: number;
   /** The capabilities that the process may make effective. */
   permitted: number;
+}
+/** The problems of one node, or of all nodes. */
+export interface ProblemsResponse {
+  /** What is collected, compared with what Kubernetes says exists. */
+  coverage: Coverage[];
+  /** The number of nodes that the list covers. */
+  nodes: number;
+  now_ms: number;
+  /** The number of further problems, for which the list has no room. */
+  omitted: number;
+  /** The problems, most urgent first. */
+  problems: Problem[];
 }
 /** The processes of one service, container and pod. */
 export interface ProcessGroup {

@@ -72,6 +72,9 @@ export function dur(s: number): string {
   return `${Math.floor(s / DAY_S)}${THIN}d`;
 }
 
+/** Formats how long a state has lasted, in whole seconds at most. */
+export const age = (s: number): string => (s < MINUTE_S ? `${Math.max(1, Math.floor(s))}${THIN}s` : dur(s));
+
 /** Formats a Unix time in ms as the time of day in the browser's time zone. */
 export function time(ms: number, millis = false): string {
   const d = new Date(ms);

@@ -1,11 +1,18 @@
 // Small components shared by all pages: headings, key-value lists, segmented buttons, fields and notifications.
 import { fill, h, region, type Child } from './element';
 import { narrow } from '../theme';
+import { shown } from './format';
 import { icon } from './icon';
 
 export function head(title: string, note?: Child, ...push: Child[]): HTMLElement {
   return h('div.head', h('h2', title), note ? h('span.note', note) : null, push.length ? h('span.push', push) : null);
 }
+
+/** The gateway writes the names of keys and commands between backticks. */
+export const withCode = (note: string): Child =>
+  shown(note)
+    .split('`')
+    .map((part, index) => (index % 2 ? h('code', part) : part));
 
 export function keyValues(pairs: readonly (readonly [Child, Child, string?])[], cls?: string): HTMLElement {
   return h(

@@ -1,4 +1,4 @@
-// Draws the pipes between the sources, the gauge and the destinations on two narrow canvases, which keeps repaints
+// Draws the pipes between the sources, the WAL and the destinations on two narrow canvases, which keeps repaints
 // small.
 //
 // Dashes move at a speed that is logarithmic in the throughput. Without traffic, or with reduced motion, the pipes are
@@ -14,7 +14,7 @@ export type Valve = 'open' | 'refused' | 'shut-wait' | 'shut-risk';
 
 export interface Pipe {
   signal: SignalName;
-  /** `outer` and `inner` return the viewport y at which the pipe meets its source or destination, and the gauge. */
+  /** `outer` and `inner` return the viewport y at which the pipe meets its source or destination, and the WAL. */
   outer(): number;
   inner(): number;
   /** Returns bytes per second. NaN and 0 mean no traffic. */
@@ -38,7 +38,7 @@ const DASH_PX: [number, number] = [7, 13];
 export function pipes(
   context: PageContext,
   root: HTMLElement,
-  gauge: HTMLElement,
+  wal: HTMLElement,
   left: Pipe[],
   right: Pipe[],
 ): (status: StatusResponse) => void {
@@ -60,7 +60,7 @@ export function pipes(
   const place = () => {
     if (!root.isConnected || narrow()) return;
     const base = root.getBoundingClientRect();
-    const box = gauge.getBoundingClientRect();
+    const box = wal.getBoundingClientRect();
     const lane = root.querySelector('.lane')?.getBoundingClientRect();
     const outs = root.querySelector('.outs')?.getBoundingClientRect();
     if (!lane || !outs) return;

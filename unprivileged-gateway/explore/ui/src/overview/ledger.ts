@@ -4,7 +4,7 @@ import type { DestinationStatus, SignalName, StatusResponse } from '../api/types
 import { h, region, text, setClass } from '../dom/element';
 import * as format from '../dom/format';
 import { head } from '../dom/parts';
-import { isStalled, isView, nameOf, titleOf } from '../health';
+import { isStalled, isView, nameOf } from '../status';
 import type { Part } from './page';
 import { SIGNALS } from './pipeline';
 
@@ -94,7 +94,7 @@ function droppedBy(d: DestinationStatus): string {
     ({ rule, records, is_loss }) =>
       `${format.int(records)} ${is_loss ? 'lost to' : 'by the rule'} ${format.shown(rule)}`,
   );
-  return `Dropped for ${titleOf(d)}: ${parts.join(', ')}.`;
+  return `Dropped for ${nameOf(d)}: ${parts.join(', ')}.`;
 }
 
 function newRow(d: DestinationStatus): { el: HTMLElement; cells: HTMLElement[] } {
@@ -102,7 +102,7 @@ function newRow(d: DestinationStatus): { el: HTMLElement; cells: HTMLElement[] }
   const titles = d.signals.map((name) =>
     h('span', { class: name }, h('span.sw'), SIGNALS.find((s) => s.name === name)?.title ?? name),
   );
-  const name = [titleOf(d), ' ', h('span.dim.hide-s', isView(d) ? 'web UI' : `send.${d.kind}.${d.name}`)];
+  const name = [nameOf(d), isView(d) && h('span.dim.hide-s', ' web UI')];
   return {
     el: h('tr', { testid: 'ledger-row', 'data-name': nameOf(d) }, h('td.sigs', titles), h('td', name), cells),
     cells,

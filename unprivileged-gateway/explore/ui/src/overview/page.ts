@@ -1,19 +1,19 @@
-// The Overview page shows whether all data is delivered, the backlog, the remaining disk space, and any data loss.
+// The Overview page shows the list of problems, and then the pipeline, its ledger and this gateway's resources.
 import type { PageContext } from '../app';
 import type { StatusResponse } from '../api/types';
-import { fill, h, text } from '../dom/element';
+import { fill, h } from '../dom/element';
 import * as format from '../dom/format';
-import { head, link } from '../dom/parts';
-import { acceptedOf, assessHealth, keepsLocal, ofAllNodes } from '../health';
-import { walRatesOf } from '../fill_rate';
+import { head } from '../dom/parts';
 import { PageLifecycle } from '../page_lifecycle';
 import { skeleton } from '../placeholders';
+import { acceptedOf, keepsLocal } from '../status';
 import { facts } from './facts';
 import { firstRun, sendSomething } from './firstrun';
 import { ledger } from './ledger';
 import { rules } from './rules';
 import { sampling } from './sampling';
 import { pipeline } from './pipeline';
+import { problemList } from './problems';
 import { quarantine } from './quarantine';
 import { strips } from './throughput';
 
@@ -25,16 +25,10 @@ export interface Part {
 
 export function mount(context: PageContext): void {
   const { app, main, scope, summary } = context;
-  const banner = h('div', { role: 'status' });
+  const problems = problemList();
   const body = h('div.stack');
-  const down = h('span');
-  const targets = h(
-    'div.banner',
-    { hidden: true, testid: 'targets-down' },
-    down,
-    link('Show them', '#/targets?show=down'),
-  );
-  main.append(banner, targets, body);
+  problems.el.hidden = true;
+  main.append(problems.el, body);
   let shape = '';
   let inner = new PageLifecycle();
   let parts: Part[] = [];
@@ -42,6 +36,9 @@ export function mount(context: PageContext): void {
   const update = () => {
     const status = app.status();
     if (!status) return;
+    problems.el.hidden = false;
+    problems.update(status);
+
     const now = shapeOf(status);
     if (now !== shape) {
       shape = now;
@@ -54,10 +51,6 @@ export function mount(context: PageContext): void {
       );
     }
     for (const part of parts) part.update(status);
-    drawBanner(banner, status, context);
-    const counts = ofAllNodes(status).targets ?? status.targets;
-    targets.hidden = !counts.down;
-    text(down, `${format.int(counts.down)} of ${format.counted(counts.total, 'target')} cannot be scraped. `);
     summary(`${status.node.name}, up ${format.dur((status.now_ms - status.node.started_ms) / 1000)}`);
   };
   if (!app.status()) body.append(skeleton([384, 76, 160]));
@@ -95,11 +88,11 @@ function build(context: PageContext, status: StatusResponse): Part[] {
   const below: Part = { el: h('section.sec.narrowed', head('This instance'), facts_.el), update: facts_.update };
   const parts = [
     pipeline(context, status),
-    strips(context, status),
     ledger(),
     sampling(),
     rules(),
     quarantine(context),
+    strips(context, status),
     below,
   ];
   // Only the machine's own telemetry has arrived, so the instructions for sending are shown.
@@ -108,21 +101,4 @@ function build(context: PageContext, status: StatusResponse): Part[] {
     : pushed(status) === 0
       ? [...parts.slice(0, -1), sendSomething(status), below]
       : parts;
-}
-
-function drawBanner(el: HTMLElement, status: StatusResponse, context: PageContext): void {
-  const health = assessHealth(status, walRatesOf(status, context.app.history));
-  if (!health.lead) return el.childElementCount ? el.replaceChildren() : undefined;
-  const line = `${health.lead} ${health.detail}`;
-  if (el.textContent === line) return;
-  fill(
-    el,
-    h(
-      'div.banner',
-      { class: health.state === 'risk' ? 'risk' : '', testid: 'banner' },
-      h('b', health.lead),
-      ' ',
-      h('span', health.detail),
-    ),
-  );
 }

@@ -1,16 +1,16 @@
-// The pipeline diagram of sources, WAL gauge and destinations. A pipe shows measured throughput, and a closed valve
+// The pipeline diagram of sources, WAL and destinations. A pipe shows measured throughput, and a closed valve
 // marks a destination that is not accepting data.
 import type { DestinationStatus, SignalName, StatusResponse } from '../api/types';
 import type { PageContext } from '../app';
 import { setClass, fill, h, text } from '../dom/element';
 import * as format from '../dom/format';
 import { setMark, stateMark, type State } from '../dom/parts';
-import { catchingUp, destinationState, isStalled, isView, nameOf, isUnderPressure, titleOf } from '../health';
-import { walRatesOf } from '../fill_rate';
+import { destinationState } from '../problems';
+import { catchingUp, isStalled, isView, nameOf } from '../status';
 import type { Part } from './page';
 import { pipes, type Pipe } from './flow_animation';
 import { setAside } from './setaside';
-import { walGauge } from './wal_gauge';
+import { walBar } from './wal_bar';
 
 export const SIGNALS: readonly { name: SignalName; title: string; unit: string }[] = [
   { name: 'logs', title: 'Logs', unit: 'records/s' },
@@ -31,12 +31,11 @@ interface Row {
 
 export function pipeline(context: PageContext, status: StatusResponse): Part {
   const served = servedSignals(status);
-  const cap = h('span', format.size(status.storage.max_bytes));
   const root = h(
     'div.pipe',
     { role: 'group', 'aria-label': 'Pipeline: sources, write-ahead log, destinations' },
     h('div.colh', h('span', 'Sources'), h('span', 'accepted')),
-    h('div.colh', h('span', 'Write-ahead log, backlog over time'), cap),
+    h('div.colh.middle', 'WAL'),
     h('div.colh', h('span', 'Destinations'), h('span', 'delivered')),
   );
   const updates: ((status: StatusResponse) => void)[] = [];
@@ -51,7 +50,7 @@ export function pipeline(context: PageContext, status: StatusResponse): Part {
     left.push(...lane.pipes);
     root.append(lane.el);
   });
-  const walArea = walGauge(context);
+  const walArea = walBar(context);
   root.append(walArea.el);
   updates.push(walArea.update);
   const outs = h('div.outs');
@@ -72,14 +71,13 @@ export function pipeline(context: PageContext, status: StatusResponse): Part {
         h('a.linklike', { href: '#/config' }, 'Configuration'),
       ),
     );
-  root.append(outs);
+  root.append(outs, walArea.caption);
   for (const el of [walArea.el, outs]) el.style.setProperty('--span', String(Math.max(1, served.length)));
   const drawing = pipes(context, root, walArea.el, left, right);
   updates.push(drawing);
   return {
     el: root,
     update(now) {
-      text(cap, format.size(now.storage.max_bytes));
       for (const update of updates) update(now);
     },
   };
@@ -164,12 +162,10 @@ function destinationRow(context: PageContext, first: DestinationStatus): Row {
   const sub = h('div.sub');
   const more = h('div.sub.err');
   const aside = setAside(context, first);
-  const title = titleOf(first);
-  const key = isView(first) ? 'web UI' : `send.${first.kind}.${first.name}`;
   const el = h(
     'div.dst',
     { testid: 'destination', 'data-name': nameOf(first) },
-    h('div.top', mark, h('b', title), h('span.dim', key)),
+    h('div.top', mark, h('b', nameOf(first)), isView(first) && h('span.dim', 'web UI')),
     rate,
     sub,
     more,
@@ -179,7 +175,7 @@ function destinationRow(context: PageContext, first: DestinationStatus): Row {
     el,
     update(status) {
       const d = find(status, first);
-      const state = destinationState(d, isUnderPressure(status, walRatesOf(status, context.app.history)));
+      const state = destinationState(d, status);
       setMark(mark, state);
       el.dataset['state'] = state;
       text(rate, format.num(context.app.history.sentRate(d, context.app.time.now())));
@@ -247,10 +243,7 @@ function destinationPipe(
     valve() {
       const status = app.status();
       const now = find(status, d);
-      if (isStalled(now) && status)
-        return destinationState(now, isUnderPressure(status, walRatesOf(status, app.history))) === 'risk'
-          ? 'shut-risk'
-          : 'shut-wait';
+      if (isStalled(now) && status) return destinationState(now, status) === 'risk' ? 'shut-risk' : 'shut-wait';
       return now.state === 'stopped' || now.state === 'removed' ? 'shut-wait' : 'open';
     },
   };

@@ -3,7 +3,7 @@ import type { RuleStatus, StatusResponse } from '../api/types';
 import { h, region, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { table, type Column } from '../dom/table';
-import { titleOf } from '../health';
+import { nameOf } from '../status';
 import type { Part } from './page';
 import { section } from './section';
 
@@ -26,7 +26,7 @@ function content(status: StatusResponse): Child[] {
   return [
     status.rules?.length ? h('div.tw', region('Rules'), table('Rules', COLUMNS, status.rules)) : null,
     unmatched.map((d) =>
-      h('p.wait.gap', `The "where" of ${titleOf(d)} has matched none of ${format.counted(d.unwanted, 'record')}.`),
+      h('p.wait.gap', `The "where" of ${nameOf(d)} has matched none of ${format.counted(d.unwanted, 'record')}.`),
     ),
   ];
 }

@@ -6,7 +6,7 @@ import type { DestinationStatus, SetAsideResponse } from '../api/types';
 import type { PageContext } from '../app';
 import { fill, h } from '../dom/element';
 import { button } from '../dom/parts';
-import { failsOnSome, nameOf } from '../health';
+import { failsOnSome, nameOf } from '../status';
 import { errorNotice } from '../placeholders';
 
 export function setAside(

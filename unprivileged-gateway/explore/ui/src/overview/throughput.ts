@@ -5,7 +5,8 @@ import { Strip } from '../chart/strip';
 import { h, text } from '../dom/element';
 import * as format from '../dom/format';
 import { head } from '../dom/parts';
-import { RATE_WINDOW_MS, destinationKey, spanOf } from '../history';
+import { RATE_WINDOW_MS, spanOf } from '../history';
+import { nameOf } from '../status';
 import type { Part } from './page';
 import { servedSignals } from './pipeline';
 
@@ -68,8 +69,8 @@ function accepted(context: PageContext, signal: SignalName, t: number, span: num
 function delivered(context: PageContext, status: StatusResponse, signal: SignalName) {
   const singleSignal = status.destinations.filter((d) => d.signals.length === 1 && d.signals[0] === signal);
   return singleSignal.map((d) => ({
-    name: destinationKey(d),
+    name: nameOf(d),
     color: '--t3',
-    at: (t: number, span: number) => context.app.history.mean(`out.${destinationKey(d)}`, t, span),
+    at: (t: number, span: number) => context.app.history.mean(`out.${nameOf(d)}`, t, span),
   }));
 }

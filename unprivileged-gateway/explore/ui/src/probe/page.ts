@@ -1,15 +1,16 @@
-// The Probe page shows lost samples and log data, the probe's resource usage, and its actual privileges.
+// The Probe page shows the log files, lost samples and log data, the probe's resource usage, and its actual privileges.
 import type { PageContext } from '../app';
 import { getJson } from '../api/client';
 import { isUserActive } from '../user_activity';
 import type { ProbeResponse, ProbeHello, ProbeStatus } from '../api/types';
-import { fill, h, region, text } from '../dom/element';
+import { fill, h, region, setClass, text } from '../dom/element';
 import * as format from '../dom/format';
 import { head, keyValues, stateMark } from '../dom/parts';
 import { PageLifecycle } from '../page_lifecycle';
 import { dimmed, skeleton, errorNotice } from '../placeholders';
 import { capabilities, endTitle, mask, seccompMode, isComplete } from './caps';
 import { cpuStrips, recordRates } from './cpus';
+import { filesSection } from './files';
 import { closedPathNotice, disconnected } from './state';
 
 const POLL_MS = 2_000;
@@ -89,6 +90,7 @@ class ProbeView {
       { ...this.context, scope: this.#inner },
       status.cpus.map((c) => c.cpu),
     );
+    const files = filesSection();
     const boxes = {
       closed: h('div'),
       ends: h('div.bars'),
@@ -99,6 +101,7 @@ class ProbeView {
       features: h('tbody'),
       caps: h('tbody'),
       privileges: h('div'),
+      privilegesNote: h('span.dim'),
       proofs: h('tbody'),
       sandbox: h('div'),
       idle: h('p.dim'),
@@ -121,6 +124,7 @@ class ProbeView {
       );
     fill(
       this.body,
+      files.el,
       boxes.closed,
       h(
         'section.sec',
@@ -136,14 +140,15 @@ class ProbeView {
         h(
           'div.c7',
           h('section.sec', h('div.head', h('h2', 'Unwind results'), boxes.endsNote), boxes.ends),
+          h('section.sec', head('Features'), table(['Feature', 'State'], boxes.features, 'Features')),
+          h('section.sec', head('Parser sandbox', 'the process that runs the parsers for executables'), boxes.sandbox),
           h(
-            'section.sec',
-            head('Privileges', 'as reported by the kernel'),
+            'details.sec',
+            { testid: 'privileges' },
+            h('summary', h('b', 'Privileges'), ' ', boxes.privilegesNote),
+            head('Capabilities', 'as reported by the kernel'),
             table(['Set', 'Mask', 'Capabilities'], boxes.caps, 'Capability sets'),
             h('div.gap', boxes.privileges),
-          ),
-          h(
-            'section.sec',
             head('Privilege checks', 'attempted at startup, after dropping privileges'),
             table(['Operation', 'Result'], boxes.proofs, 'Privilege checks'),
           ),
@@ -157,14 +162,17 @@ class ProbeView {
           ),
           h('section.sec', head('Resource usage'), boxes.cost),
           h('section.sec', head('Log bytes'), boxes.log),
-          h('section.sec', head('Features'), table(['Feature', 'State'], boxes.features, 'Features')),
-          h('section.sec', head('Parser sandbox', 'the process that runs the parsers for executables'), boxes.sandbox),
         ),
       ),
     );
     let closed = '';
     this.#parts = {
       update(response, hello, now) {
+        const logs = hello?.features.find((f) => f.name === 'logs' && !f.on);
+        files.update(response.files ?? null, logs?.reason);
+        text(boxes.privilegesNote, privilegesNote(now));
+        setClass(boxes.privilegesNote, now.dropped_proof.every(([, refused]) => refused) ? 'dim' : 'risk');
+
         // Redrawing would clear the selection of a user who is copying the command.
         const paths = now.closed_paths ?? [];
         if (closed !== (closed = JSON.stringify(paths))) fill(boxes.closed, paths.map(closedPathNotice));
@@ -369,6 +377,14 @@ function privileges(status: ProbeStatus): [string, HTMLElement | string][] {
     ],
     ['SYS_ADMIN', word(!capabilities(status.caps.effective).includes('SYS_ADMIN'), 'not held', 'held')],
   ];
+}
+
+/** Says enough for the section to stay folded. */
+function privilegesNote(status: ProbeStatus): string {
+  const held = capabilities(status.caps.effective);
+  const passed = status.dropped_proof.filter(([, refused]) => refused).length;
+  const names = held.length > 3 ? `${held.length} capabilities` : held.join(', ') || 'no capabilities';
+  return `${names}; ${passed} of ${format.counted(status.dropped_proof.length, 'check')} passed`;
 }
 
 function proofRows(status: ProbeStatus): HTMLElement[] {

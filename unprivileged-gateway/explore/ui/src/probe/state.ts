@@ -5,6 +5,8 @@ import * as format from '../dom/format';
 import { link, copyableBlock } from '../dom/parts';
 
 const SOCKET = '/run/bulkhead/probe.sock';
+/** The probe accepts only the gateway's user. */
+const PEER = '--peer-uid "$(ps -o uid= -C gateway | head -n 1 | xargs)"';
 
 /** Returns the reason why there is no data from the probe, or null if it is connected. */
 export function probeMissingNotice(response: ProbeResponse): string | null {
@@ -38,7 +40,7 @@ export function disconnected(response: ProbeResponse): HTMLElement {
           'Start the probe as root on the same machine. ' +
             'It loads its eBPF programs and drops its privileges, and the gateway connects automatically.',
         ),
-        copyableBlock(`probe --socket ${socket}`, 'Command that starts the probe').el,
+        copyableBlock(`probe --socket ${socket} ${PEER}`, 'Command that starts the probe').el,
         h('p.t2', 'If the probe is running but does not connect, check its requirements:'),
         copyableBlock('probe doctor', 'Command that checks the machine').el,
       ]
@@ -46,7 +48,7 @@ export function disconnected(response: ProbeResponse): HTMLElement {
         h('p.t2', 'Add this line to the configuration and restart the gateway:'),
         copyableBlock(`probe: { socket: ${SOCKET} }`, 'Line to add').el,
         h('p.t2', 'Then start the probe as root:'),
-        copyableBlock(`probe --socket ${SOCKET}`, 'Command that starts the probe').el,
+        copyableBlock(`probe --socket ${SOCKET} ${PEER}`, 'Command that starts the probe').el,
       ];
   return h(
     'div.empty',

@@ -5,11 +5,11 @@ import * as format from '../dom/format';
 import { icon, mark } from '../dom/icon';
 import { setMark, stateMark } from '../dom/parts';
 import { hideTip } from '../dom/tip';
-import { assessHealth, nameOf, ofAllNodes, overviewBadge, type Health } from '../health';
-import { walRatesOf } from '../fill_rate';
 import { pages, sharedArgs } from '../pages';
 import { errorNotice } from '../placeholders';
 import { PageLifecycle } from '../page_lifecycle';
+import { headline, type Headline } from '../problems';
+import { nameOf, ofAllNodes } from '../status';
 import { prefersReducedMotion, flipTheme } from '../theme';
 import { helpDialog } from './help';
 import { listenKeys } from './keyboard';
@@ -190,11 +190,9 @@ export class Shell {
     const status = this.#app.status();
     this.#frame.classList.toggle('stale', link === 'gone' || link === 'unauthorised');
     this.#drawNotice();
-    const rates = status && walRatesOf(status, this.#app.history);
-    const health = rates && assessHealth(status, rates);
+    const health = status && headline(status);
     this.#drawPill(health);
-    const badge = rates ? overviewBadge(status, rates) : '';
-    this.#drawBadge('overview', badge, health?.state ?? '');
+    this.#drawBadge('overview', health?.badge ?? '', health?.state ?? '');
     if (status) {
       // During an upgrade, the status may come from a replica that lacks these fields.
       const { targets, incidents = [] } = ofAllNodes(status);
@@ -210,7 +208,7 @@ export class Shell {
         text(this.#nodeInfo.children[i] ?? this.#nodeInfo.appendChild(h(i ? 'span' : 'b')), line),
       );
     }
-    document.title = `${badge ? `(${badge}) ` : ''}${pages[this.#current].title} · Bulkhead`;
+    document.title = `${health?.badge ? `(${health.word}) ` : ''}${pages[this.#current].title} · Bulkhead`;
   }
 
   #drawBadge(page: PageName, badge: string, state: string): void {
@@ -234,7 +232,7 @@ export class Shell {
     );
   }
 
-  #drawPill(health: Health | null): void {
+  #drawPill(health: Headline | null): void {
     const { link } = this.#app.stream;
     const [state, word] =
       link === 'gone'

@@ -2,6 +2,7 @@
 import type { FlowEffect, RuleEffect, TakenMessage, UsageFigures } from '../api/types';
 import { h, type Child } from '../dom/element';
 import * as format from '../dom/format';
+import { withCode } from '../dom/parts';
 import { table, type Column } from '../dom/table';
 import { nodesNotice } from '../shell/nodes';
 import { causeName, money, signalMark, signed, userText } from './figures';
@@ -14,13 +15,6 @@ const FIGURES: Figure[] = [
   ['Series', (figures) => figures.series, format.int],
   ['Per month', (figures) => figures.cost_per_month, money],
 ];
-
-/** The gateway writes the names of keys and commands between backticks. */
-const withCode = (note: string): Child =>
-  format
-    .shown(note)
-    .split('`')
-    .map((part, index) => (index % 2 ? h('code', part) : part));
 
 function change([, read, show]: Figure, flow: FlowEffect): Child {
   const [before, after] = [read(flow.before), read(flow.after)];

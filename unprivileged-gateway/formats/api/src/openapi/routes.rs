@@ -58,6 +58,9 @@ fn gateway(api: &mut Document) {
     api.route("GET /api/v1/status", "Returns the sources, WALs and destinations.")
         .parameters::<StatusParameters>()
         .json::<StatusResponse>();
+    api.route("GET /api/v1/problems", "Lists what is not collected or delivered, on all nodes.")
+        .parameters::<ProblemsParameters>()
+        .json::<ProblemsResponse>();
     api.route("GET /api/v1/status/node", "Internal: returns a node's part of the status of all nodes.")
         .json::<NodeHealth>();
     api.route("GET /api/v1/events", "Streams the status every second, and new traces and log lines.")

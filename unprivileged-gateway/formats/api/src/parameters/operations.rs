@@ -29,6 +29,11 @@ parameters!(
         pub scope: Option<Scope>,
     }
 
+    pub struct ProblemsParameters {
+        /// `node` omits the other members, the node agents and the edges.
+        pub scope: Option<Scope>,
+    }
+
     pub struct HistoryParameters {
         /// The length of the history. The default and maximum is 900.
         pub window_s: Option<u64>,

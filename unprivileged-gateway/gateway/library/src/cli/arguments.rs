@@ -132,6 +132,16 @@ pub(super) struct DemoArgs {
 }
 
 #[derive(Args)]
+pub(super) struct ProblemsArgs {
+    #[command(flatten)]
+    pub(super) config: ConfigArgs,
+    #[command(flatten)]
+    pub(super) scope: ScopeArgs,
+    #[command(flatten)]
+    pub(super) format: super::query::FormatArgs,
+}
+
+#[derive(Args)]
 pub(super) struct TargetsArgs {
     #[command(flatten)]
     pub(super) config: ConfigArgs,

@@ -78,6 +78,11 @@ pub enum Invocation {
         request: Request,
         shown: ShownTargets,
     },
+    Problems {
+        request: Request,
+        scope: ScopeArgs,
+        format: Format,
+    },
     Top {
         request: Request,
         refresh: RefreshOptions,
@@ -198,6 +203,9 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocation, cla
             Invocation::Relabel { rules: args.rules, labels: args.labels, format: args.format }
         }
         CliCommand::Wal(args) => Invocation::Wal { request: request(args.config), verb: args.verb },
+        CliCommand::Problems(args) => {
+            Invocation::Problems { request: request(args.config), scope: args.scope, format: args.format.format }
+        }
         CliCommand::Targets(args) => Invocation::Targets { request: request(args.config), shown: args.shown },
         CliCommand::Services(args) => {
             Invocation::Query { request: request(args.config), query: Query::Services(args.query) }

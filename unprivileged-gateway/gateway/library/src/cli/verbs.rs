@@ -1,8 +1,8 @@
 //! The list of commands, with the text of `gateway --help`.
 
 use super::arguments::{
-    CheckArgs, ClusterArgs, DemoArgs, LogLevelArgs, OnlyConfigArgs, ParseArgs, RelabelArgs, RunArgs, ShowArgs,
-    SupportArgs, TargetsArgs, TestArgs, TopArgs, WalArgs,
+    CheckArgs, ClusterArgs, DemoArgs, LogLevelArgs, OnlyConfigArgs, ParseArgs, ProblemsArgs, RelabelArgs, RunArgs,
+    ShowArgs, SupportArgs, TargetsArgs, TestArgs, TopArgs, WalArgs,
 };
 use super::query::{self, FormatArgs, QueryArgs};
 use super::{convert, edges, release, sampling, usage};
@@ -94,6 +94,10 @@ pub(super) enum CliCommand {
     Wal(WalArgs),
     /// Apply relabelling rules to a label set and show each step.
     Relabel(RelabelArgs),
+    /// List everything that should be collected or delivered and is not, on all nodes.
+    ///
+    /// The exit code is 0 if the list is empty, and 1 otherwise.
+    Problems(ProblemsArgs),
     /// List the scrape targets of all nodes and their errors.
     Targets(TargetsArgs),
     /// Show live ingestion rates, delivery rates and backlogs.

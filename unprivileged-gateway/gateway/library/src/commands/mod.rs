@@ -16,6 +16,7 @@ pub mod log_level;
 mod missing_nodes;
 pub mod parse;
 pub mod preflight;
+pub mod problems;
 pub mod query;
 pub mod relabel;
 pub mod release;

@@ -3,6 +3,7 @@
 //!
 //! The backends are checked concurrently. For an `edge` destination, only the host name is resolved.
 
+use crate::commands::client::Client;
 use config::check::host_and_port;
 use config::secret::read_file;
 use config::server::{Auth, ServerTls};
@@ -10,7 +11,8 @@ use config::{ClientTls, Config, DestinationRef, DestinationTls, SecretSource};
 use futures_util::future::join_all;
 use net::certificate::{Pem, TlsError};
 use peers::join::{Authority, Identity, Token};
-use serde::Serialize;
+use receive::journal;
+use serde::{Deserialize, Serialize};
 use std::fmt::Display;
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
@@ -42,7 +44,8 @@ pub struct PreflightResult {
 /// Runs all checks. Takes as long as the slowest backend, at most [`CONNECT_MAX`].
 pub fn preflight(config: &Config) -> Vec<PreflightResult> {
     let mut results = vec![storage(&config.storage.path)];
-    files(config, &mut results);
+    results.extend(credential_files(config));
+    joining(config, &mut results);
     local_sources(config, &mut results);
     results.extend(backends(config));
     results
@@ -69,7 +72,15 @@ fn storage(path: &Path) -> PreflightResult {
     }
 }
 
-fn files(config: &Config, results: &mut Vec<PreflightResult>) {
+/// Checks the certificates, keys and credentials of the listeners and the destinations. It changes nothing.
+pub fn credential_files(config: &Config) -> Vec<PreflightResult> {
+    let mut results = Vec::new();
+    own_files(config, &mut results);
+    destination_files(config, &mut results);
+    results
+}
+
+fn own_files(config: &Config, results: &mut Vec<PreflightResult>) {
     for access in config.listener_accesses() {
         server_files(&access.section, access.tls, access.auth, results);
     }
@@ -79,7 +90,9 @@ fn files(config: &Config, results: &mut Vec<PreflightResult>) {
     if let Some(file) = &config.http.read_token_file {
         credential("http.read_token_file", file, results);
     }
-    joining(config, results);
+}
+
+fn destination_files(config: &Config, results: &mut Vec<PreflightResult>) {
     for (name, to) in config.send.all() {
         let path = format!("send.{}.{name}", to.kind());
         let common = to.common();
@@ -204,7 +217,7 @@ fn local_sources(config: &Config, results: &mut Vec<PreflightResult>) {
     if let Some(probe) = &config.probe {
         let shown = probe.socket.display();
         let (ok, text) = match std::fs::metadata(&probe.socket) {
-            Ok(found) if found.file_type().is_socket() => (true, format!("{shown} is a socket")),
+            Ok(found) if found.file_type().is_socket() => probe_connection(config, &shown.to_string()),
             Ok(_) => (false, format!("{shown} is not a socket; set the path that the probe was started with")),
             Err(error) => (false, format!("no probe at {shown}: {error}; start the probe, or remove `probe`")),
         };
@@ -223,11 +236,34 @@ fn local_sources(config: &Config, results: &mut Vec<PreflightResult>) {
     }
     for source in journals {
         let Some(dir) = &source.settings.directory else { continue };
-        let (ok, text) = match std::fs::read_dir(dir) {
-            Ok(_) => (true, format!("{} is readable", dir.display())),
-            Err(error) => (false, format!("cannot read {}: {error}; check the path and its group", dir.display())),
+        let (ok, text) = match journal::access::check(source.settings) {
+            Ok(()) => (true, format!("{} is readable", dir.display())),
+            Err(error) => (false, format!("{error}. {}", error.remedy())),
         };
         report(&format!("{}.directory", source.path()), ok, text);
+    }
+}
+
+/// The fields of `/api/v1/probe` that tell whether the probe is connected.
+#[derive(Deserialize)]
+struct ProbeConnection {
+    connected: bool,
+    socket: String,
+    last_error: Option<api::LastError>,
+}
+
+/// Asks the running gateway about the probe at `socket`. A probe that was killed leaves its socket behind.
+fn probe_connection(config: &Config, socket: &str) -> (bool, String) {
+    let ask = || Client::new(config).and_then(|client| client.get::<ProbeConnection>("probe", CONNECT_MAX)).ok();
+    // The caller may be inside a Tokio runtime, and runtimes cannot be nested.
+    let answer = std::thread::scope(|scope| scope.spawn(ask).join()).ok().flatten();
+    match answer.filter(|probe| probe.socket == socket) {
+        None => (true, format!("{socket} is a socket; no gateway runs that could say whether it is connected")),
+        Some(ProbeConnection { connected: true, .. }) => (true, format!("the probe at {socket} is connected")),
+        Some(ProbeConnection { last_error, .. }) => {
+            let why = last_error.map_or("it has not responded".to_owned(), |error| error.text);
+            (false, format!("the probe is not connected: {why}; start it, and check its `--peer-uid`"))
+        }
     }
 }
 

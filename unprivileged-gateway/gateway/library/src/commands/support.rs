@@ -5,7 +5,8 @@
 
 use crate::cli::Exit;
 use crate::commands::client::{Client, ClientError};
-use api::ProcessLogResponse;
+use crate::commands::problems;
+use api::{ProblemsResponse, ProcessLogResponse};
 use config::{Loaded, SecretMask};
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -22,7 +23,8 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The file name in the archive, the path on the admin port, and a description.
-const ENDPOINTS: [(&str, &str, &str); 9] = [
+const ENDPOINTS: [(&str, &str, &str); 10] = [
+    ("problems.txt", "/api/v1/problems", "what is not collected or delivered, on all nodes"),
     ("status.json", "/api/v1/status", "signals, destinations, storage, memory, the last failed reload"),
     ("targets.json", "/api/v1/targets", "scrape targets and their last results"),
     ("metrics.txt", "/metrics", "the gateway's metrics"),
@@ -103,12 +105,16 @@ pub fn run(loaded: &Loaded, output: Option<&Path>, out: &mut dyn Write, err: &mu
     }
 }
 
-/// Masks the secrets in a response, indents JSON, and unwraps the process log from its JSON object.
+/// Masks the secrets in a response, indents JSON, and turns the process log and the problems into text.
 fn readable(name: &str, text: &str, secrets: &SecretMask) -> String {
     match serde_json::from_str::<Value>(text) {
         Ok(value) if name == "log.txt" => {
             secrets.apply(&ProcessLogResponse::deserialize(&value).unwrap_or_default().lines)
         }
+        Ok(value) if name == "problems.txt" => match ProblemsResponse::deserialize(&value) {
+            Ok(response) => secrets.apply(&problems::with_details(&response, usize::MAX)),
+            Err(_) => secrets.apply(text),
+        },
         Ok(mut value) => {
             mask_strings(&mut value, secrets);
             format!("{value:#}\n")

@@ -83,6 +83,23 @@ pub(crate) fn printable(text: &str, max: usize) -> String {
     line
 }
 
+/// Returns a line as lines of at most `width` characters, which break at spaces where that is possible. The first one
+/// begins with `indent`, and the others are indented further.
+pub(crate) fn wrapped(indent: &str, line: &str, width: usize) -> String {
+    let mut text = String::new();
+    let mut rest = line;
+    let mut prefix = indent.to_owned();
+    loop {
+        let room = width.saturating_sub(prefix.len()).max(1);
+        let Some((limit, next)) = rest.char_indices().nth(room) else { return format!("{text}{prefix}{rest}\n") };
+        let end =
+            if next == ' ' { limit } else { rest[..limit].rfind(' ').filter(|at| *at > limit / 2).unwrap_or(limit) };
+        text += &format!("{prefix}{}\n", &rest[..end]);
+        rest = rest[end..].trim_start();
+        prefix = format!("{indent}  ");
+    }
+}
+
 /// Formats a count with a noun that has a regular plural.
 pub(crate) fn counted(n: u64, noun: &str) -> String {
     format!("{n} {noun}{}", if n == 1 { "" } else { "s" })
@@ -103,6 +120,12 @@ mod tests {
     fn untrusted_text_cannot_control_the_terminal() {
         assert_eq!(printable("a\u{1b}[2Jb\nc\u{9b}d\u{202e}e", 80), "a [2Jb c d e");
         assert_eq!(printable("abcdef", 3), "abc…");
+    }
+
+    #[test]
+    fn a_wrapped_line_loses_nothing() {
+        assert_eq!(wrapped("", "one two thréé abcdefghijkl", 9), "one two\n  thréé\n  abcdefg\n  hijkl\n");
+        assert_eq!(wrapped("  ", "one two", usize::MAX), "  one two\n");
     }
 
     #[test]

@@ -47,6 +47,7 @@ pub struct SharedServices {
     pub telemetry: Telemetry,
     pub cluster: Cluster,
     pub queries: peers::query::Queries,
+    pub orphans: peers::leave::OrphanedLogs,
     pub targets: Targets,
     /// What the watches of the Kubernetes API have found, such as the pods.
     pub watched: kubernetes::WatchOutputs,

@@ -5,7 +5,9 @@ use crate::exposition::Family;
 use api::{FleetNode, NodeReport, NodeState};
 use std::time::{Duration, Instant};
 
-const CLAIMED_TWICE: &str = "two boxes have joined under this name; revoke it, and invite each with its own name";
+const DETAILED_EDGES_MAX: usize = 200;
+pub(super) const CLAIMED_TWICE: &str =
+    "two boxes have joined under this name; revoke it, and invite each with its own name";
 
 impl Fleet {
     /// Stores the report of an edge, whose verified name is `edge`.
@@ -33,6 +35,19 @@ impl Fleet {
         let nodes = self.nodes.lock();
         let names = own_names(&nodes);
         nodes.iter().filter(|(_, node)| names.contains(&node.edge)).map(|(id, node)| node.row(id, now)).collect()
+    }
+
+    /// Returns the edges that are connected to this gateway, for another member. Their size is bounded, because the
+    /// problems of all but [`DETAILED_EDGES_MAX`] edges are only counted.
+    pub fn connected_edges(&self, now: Instant) -> Vec<FleetNode> {
+        let mut edges = self.reporting_here(now);
+        edges.retain(|node| !node.edge.is_empty() && node.state != NodeState::Silent);
+
+        let lists = edges.iter_mut().filter_map(|node| node.report.problems.as_mut());
+        for list in lists.filter(|list| !list.problems.is_empty()).skip(DETAILED_EDGES_MAX) {
+            list.omitted = list.omitted.saturating_add(std::mem::take(&mut list.problems).len() as u64);
+        }
+        edges
     }
 
     /// Two boxes can use one token at two members that do not reach each other.

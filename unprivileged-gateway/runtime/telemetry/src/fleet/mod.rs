@@ -2,10 +2,14 @@
 //!
 //! A silent node leaves the list after an hour, unless its machine is known to exist, or it is an edge with a
 //! certificate name of its own. Such an edge stays until an operator removes it. Memory is bounded by [`NODES_MAX`]
-//! nodes with four strings of [`TEXT_BYTES_MAX`] each.
+//! nodes, each with four strings of [`TEXT_BYTES_MAX`] and a list of at most 10 KiB of problems.
 
 mod edges;
+mod findings;
+mod lost;
 mod unheard;
+
+pub(crate) use lost::families as lost_families;
 
 use crate::exposition::Family;
 use api::{FleetNode, NODE_REPORT_INTERVAL, NodeReport, NodeState};
@@ -26,10 +30,8 @@ const CLOCK_OFFSET_MS_MAX: u64 = 300_000;
 const REMOVE_AFTER: Duration = Duration::from_secs(3_600);
 /// A smaller lag is normal batching, and an older error is considered resolved.
 pub const NOTABLE_MS: u64 = 30_000;
-/// Younger records were only in flight when the node reported them, and are no backlog.
-const BACKLOG_MS_MIN: u64 = 5_000;
-/// The maximum number of lost nodes that have a series.
-const LOST_SERIES_MAX: usize = 100;
+/// The maximum number of nodes that have a series of their own in one family.
+const NODE_SERIES_MAX: usize = 100;
 
 const STATES: [(&str, NodeState); 4] = [
     ("ok", NodeState::Ok),
@@ -42,7 +44,6 @@ const STATES: [(&str, NodeState); 4] = [
 pub struct Fleet {
     own: Mutex<Option<NodeReport>>,
     nodes: Mutex<Nodes>,
-    lost: Mutex<Lost>,
     unheard: Mutex<unheard::Unheard>,
     /// The names of the silent nodes that have not been removed, each with whether that is certain.
     down: Mutex<BTreeMap<String, bool>>,
@@ -81,11 +82,10 @@ impl Node {
     fn row(&self, id: &str, now: Instant) -> FleetNode {
         let mut report = self.report.clone();
         let has_error = |report: &NodeReport| !report.last_error.is_empty() && report.error_age_ms < NOTABLE_MS;
-        if let Some(offset) = self.clock_offset_ms.filter(|offset| offset.unsigned_abs() > CLOCK_OFFSET_MS_MAX)
+        if let Some(error) = clock_error(self.clock_offset_ms)
             && !has_error(&report)
         {
-            let direction = if offset > 0 { "ahead" } else { "behind" };
-            report.last_error = format!("its clock is {} min {direction}", offset.unsigned_abs() / 60_000);
+            report.last_error = error;
             report.error_age_ms = 0;
         }
 
@@ -109,6 +109,12 @@ impl Node {
     }
 }
 
+fn clock_error(offset_ms: Option<i64>) -> Option<String> {
+    let offset_ms = offset_ms.filter(|offset_ms| offset_ms.unsigned_abs() > CLOCK_OFFSET_MS_MAX)?;
+    let direction = if offset_ms > 0 { "ahead" } else { "behind" };
+    Some(format!("its clock is {} min {direction}", offset_ms.unsigned_abs() / 60_000))
+}
+
 /// If the list is full, the node with the oldest report is evicted.
 fn insert(nodes: &mut Nodes, id: String, node: Node) {
     nodes.insert(id, node);
@@ -130,14 +136,6 @@ fn own_names(nodes: &Nodes) -> BTreeSet<String> {
     users.into_iter().filter(|(_, users)| *users == 1).map(|(name, _)| name.to_owned()).collect()
 }
 
-/// The nodes that have fallen silent with a backlog.
-#[derive(Default)]
-struct Lost {
-    /// The name and the backlog in bytes of those that are still listed, by ID.
-    nodes: BTreeMap<String, (String, u64)>,
-    total: u64,
-}
-
 impl Fleet {
     pub fn set_own(&self, report: NodeReport) {
         *self.own.lock() = Some(bounded(report));
@@ -156,27 +154,10 @@ impl Fleet {
         insert(&mut nodes, id, Node { edge, clock_offset_ms, ..Node::new(report, now) });
     }
 
-    /// Logs and counts the nodes that have fallen silent with a backlog since the last call.
-    pub fn note_lost(&self, now: Instant) {
-        let is_lost = |node: &Node| {
-            let is_recent = !node.is_copied && now.duration_since(node.at) < REMOVE_AFTER;
-            is_recent && node.is_silent(now) && node.report.lag_ms >= BACKLOG_MS_MIN
-        };
+    /// Returns the nodes whose own report has arrived here, and not through another member.
+    pub fn reporting_here(&self, now: Instant) -> Vec<FleetNode> {
         let nodes = self.nodes.lock();
-        let mut lost = self.lost.lock();
-        let before = std::mem::take(&mut lost.nodes);
-        for (id, Node { report, .. }) in nodes.iter().filter(|(_, node)| is_lost(node)) {
-            if !before.contains_key(id) {
-                lost.total += 1;
-                tracing::error!(
-                    node = report.name,
-                    bytes = report.waiting_bytes,
-                    oldest_seconds = report.lag_ms / 1000,
-                    "a node has fallen silent with a backlog, which is lost unless its disk returns"
-                );
-            }
-            lost.nodes.insert(id.clone(), (report.name.clone(), report.waiting_bytes));
-        }
+        nodes.iter().filter(|(_, node)| !node.is_copied).map(|(id, node)| node.row(id, now)).collect()
     }
 
     /// Notes which nodes are silent although they have not been removed. `machines` returns the names of the existing
@@ -243,31 +224,16 @@ impl Fleet {
             let count = states.iter().filter(|state| **state == wanted).count();
             nodes.count(vec![("state", name.to_owned())], count as u64);
         }
-        let lost = self.lost.lock();
-        let mut total = Family::counter("bulkhead_fleet_lost_nodes", "Nodes that have fallen silent with a backlog.");
-        total.count(Vec::new(), lost.total);
-        let mut backlog = Family::gauge(
-            "bulkhead_fleet_lost_backlog_bytes",
-            "The last reported backlog of a node that has fallen silent within the last hour.",
-        );
-        let mut by_name: BTreeMap<&str, u64> = BTreeMap::new();
-        for (name, bytes) in lost.nodes.values().take(LOST_SERIES_MAX) {
-            let sum = by_name.entry(name).or_default();
-            *sum = sum.saturating_add(*bytes);
-        }
-        for (name, bytes) in by_name {
-            backlog.count(vec![("node", name.to_owned())], bytes);
-        }
 
         let mut down = Family::gauge("bulkhead_fleet_node_down", "1 while a node is silent and has not been removed.");
         // An edge with a name of its own has its own series.
         let edge_nodes: BTreeSet<&String> = edges.iter().map(|edge| &edge.report.name).collect();
         for name in
-            self.down.lock().keys().chain(&unheard).filter(|name| !edge_nodes.contains(name)).take(LOST_SERIES_MAX)
+            self.down.lock().keys().chain(&unheard).filter(|name| !edge_nodes.contains(name)).take(NODE_SERIES_MAX)
         {
             down.count(vec![("node", name.clone())], 1);
         }
-        [nodes, total, backlog, down].into_iter().chain(edges::families(&edges)).collect()
+        [nodes, down].into_iter().chain(edges::families(&edges)).collect()
     }
 
     /// Returns the nodes ordered by urgency, then by losses, then by name.
@@ -295,6 +261,7 @@ fn bounded(mut report: NodeReport) -> NodeReport {
         text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
         text.shrink_to_fit();
     }
+    report.problems = report.problems.map(crate::problems::for_report);
     report
 }
 
@@ -357,24 +324,5 @@ mod tests {
         let nodes = fleet.nodes(start);
         assert_eq!(nodes.len(), NODES_MAX);
         assert!(nodes.iter().all(|node| node.id != "0" && node.report.name.len() == TEXT_BYTES_MAX));
-    }
-
-    #[test]
-    fn a_node_that_falls_silent_with_a_backlog_is_counted_once_until_it_returns() {
-        let fleet = Fleet::default();
-        let start = Instant::now();
-        let report =
-            |name: &str, lag_ms| NodeReport { name: name.into(), lag_ms, waiting_bytes: 814, ..Default::default() };
-        fleet.record("1".into(), report("spot", 100_000), start);
-        fleet.record("2".into(), report("drained", 200), start);
-        let lost_after = |seconds| {
-            fleet.note_lost(start + Duration::from_secs(seconds));
-            let lost = fleet.lost.lock();
-            (lost.total, lost.nodes.values().cloned().collect::<Vec<_>>())
-        };
-        assert_eq!(lost_after(30), (0, vec![]));
-        assert_eq!([lost_after(40), lost_after(50)], [0; 2].map(|_| (1, vec![("spot".to_owned(), 814)])));
-        fleet.record("1".into(), report("spot", 0), start + Duration::from_secs(55));
-        assert_eq!(lost_after(60), (1, vec![]));
     }
 }

@@ -103,7 +103,8 @@ pub async fn run(config: &WatchSettings, outputs: WatchOutputs, clients: LookupC
     });
     job_publisher::remove_other_jobs(&providers, &outputs);
     let feed = Arc::new(PodFeed::new(config, outputs.pods.clone()));
-    let Some(client) = connect(config, &outputs, &feed, delays).await else {
+    let is_needed = !providers.is_empty() || config.reads_events;
+    let Some(client) = connect(config, &outputs, &feed, delays, is_needed).await else {
         job_publisher::remove_other_jobs(&[], &outputs);
         return outputs.pods.watched(false);
     };
@@ -136,12 +137,15 @@ pub async fn run(config: &WatchSettings, outputs: WatchOutputs, clients: LookupC
 }
 
 /// Returns a client as soon as the API's settings can be read, or `None` if the API is absent or disabled.
+/// `is_needed` says that targets or events are then missing, and not only metadata.
 async fn connect(
     config: &WatchSettings,
     outputs: &WatchOutputs,
     feed: &PodFeed,
     delays: RetryDelays,
+    is_needed: bool,
 ) -> Option<Client> {
+    outputs.status.set_unusable(None);
     let kubernetes = config.kubernetes.as_ref()?;
     let mut reported = String::new();
     outputs.pods.set_api_off(false);
@@ -150,6 +154,7 @@ async fn connect(
             Ok(ApiLocation::Off(why)) => {
                 tracing::info!("the Kubernetes API is not used: {why}");
                 outputs.status.unused();
+                outputs.status.set_unusable(is_needed.then(|| why.to_string()));
                 outputs.pods.set_api_off(true);
                 return None;
             }
@@ -159,13 +164,17 @@ async fn connect(
                 found.reset_reader_on_write = true;
                 outputs.status.connecting(&config::mask_url(&found.cluster_url.to_string()));
                 match client::client(*found, delays.watches, outputs.opened(feed)) {
-                    Ok(client) => return Some(client),
+                    Ok(client) => {
+                        outputs.status.set_unusable(None);
+                        return Some(client);
+                    }
                     Err(why) => why.to_string(),
                 }
             }
             Err(why) => why.to_string(),
         };
         outputs.status.unused();
+        outputs.status.set_unusable(Some(why.clone()));
         if why != reported {
             tracing::warn!("cannot use the Kubernetes API: {why}; retrying");
             reported = why;

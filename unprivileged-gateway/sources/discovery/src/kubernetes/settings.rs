@@ -10,6 +10,7 @@ pub struct WatchSettings {
     pub(super) scrape: Scrape,
     pub(super) pull: Option<Pull>,
     pub(super) metadata: Vec<MetadataRule>,
+    pub(super) reads_events: bool,
 }
 
 impl WatchSettings {
@@ -21,6 +22,8 @@ impl WatchSettings {
         scrape.files.clear();
         scrape.http.clear();
         let pull = config.profiles.as_ref().and_then(|profiles| profiles.pull.clone());
-        WatchSettings { kubernetes: config.kubernetes.clone(), scrape, pull, metadata: config.metadata_rules() }
+        let reads_events = config.logs.as_ref().is_some_and(|logs| logs.events.is_some());
+        let metadata = config.metadata_rules();
+        WatchSettings { kubernetes: config.kubernetes.clone(), scrape, pull, metadata, reads_events }
     }
 }

@@ -32,6 +32,8 @@ struct WatchState {
     objects: usize,
     trouble: Option<String>,
     is_forbidden: bool,
+    /// Whether `trouble` is a fault. A kind that is not installed, or an excluded namespace, is none.
+    is_failing: bool,
     /// Whether it needs a list, or is reading one.
     is_listing: bool,
     opened_at: Option<tokio::time::Instant>,
@@ -59,6 +61,9 @@ impl Status {
             let kind = snapshot.kinds.entry(watch.plural).or_default();
             kind.objects += watch.objects;
             kind.trouble = kind.trouble.take().or_else(|| watch.trouble.clone());
+            if watch.is_failing && kind.failure.is_none() {
+                kind.failure.clone_from(&watch.trouble);
+            }
         }
         snapshot
     }
@@ -71,6 +76,11 @@ impl Status {
     /// Records that the API is not used, temporarily or permanently.
     pub(super) fn unused(&self) {
         self.0.lock().connecting = None;
+    }
+
+    /// Records why the API is not used although the configuration needs it, or that this has ended.
+    pub(super) fn set_unusable(&self, why: Option<String>) {
+        self.0.lock().snapshot.unusable = why;
     }
 
     pub fn connecting(&self, server: &str) {
@@ -103,6 +113,7 @@ impl Status {
                 objects: 0,
                 trouble: None,
                 is_forbidden: false,
+                is_failing: false,
                 is_listing: true,
                 opened_at: None,
             },
@@ -204,6 +215,7 @@ impl WatchStatus {
         let text = trouble.to_string();
         let is_new = watched.trouble.as_deref() != Some(&text);
         watched.trouble = Some(text);
+        watched.is_failing = !matches!(trouble, ListWatchError::Absent | ListWatchError::Excluded);
         if !is_new {
             return;
         }

@@ -7,7 +7,7 @@ use super::endpoint_settings::{self, EndpointSettings};
 use super::selector::LabelSelector;
 use super::{Cluster, Section, empty_reason};
 use crate::http_list::HttpList;
-use crate::job::joined;
+use crate::job::{Emptiness, joined};
 use crate::lookup::{ListSource, Lookup};
 use crate::object_cache::ObjectCache;
 use crate::object_cache::Resource;
@@ -231,7 +231,9 @@ impl<S> ObjectState<S> {
         }
         let collector = self.cache.round(found, &plan.defaults, &plan.rules, plan.settings.keep_dropped);
         let job = Job { notice: plan.notice.clone(), ..collector.into_job(id.clone(), plan.settings.clone()) };
-        Ok(job.with_problem(joined(problems)).explained(|| nothing_found(&plan.sources, inputs.caches.whole())))
+        Ok(job
+            .with_problem(joined(problems))
+            .explained(|| Emptiness::Mismatch(nothing_found(&plan.sources, inputs.caches.whole()))))
     }
 }
 

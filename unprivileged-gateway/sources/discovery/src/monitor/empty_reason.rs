@@ -5,6 +5,7 @@
 use super::select_targets::{Ports, endpoint_sets};
 use super::selector::LabelSelector;
 use super::{Cluster, CompiledEndpoint};
+use crate::job::Emptiness::{self, Idle, Mismatch};
 use crate::object_cache::{Named, ObjectCache};
 use crate::objects::{Endpoint, Service};
 use crate::operator::spec::Port;
@@ -40,24 +41,31 @@ pub(super) fn none_matches<T: Named>(
     }
 }
 
-pub(super) fn of_services(plan: &CompiledEndpoint, cluster: &Cluster) -> String {
+pub(super) fn of_services(plan: &CompiledEndpoint, cluster: &Cluster) -> Emptiness {
     let services = || cluster.services.within(&plan.namespaces);
     let matching: Vec<&Service> =
         services().filter(|one| plan.label_selector.matches(&one.meta.labels)).map(|one| &**one).collect();
     // A service that has the port passed the most checks, so its reason is the most useful.
     let Some(service) = matching.iter().find(|service| has_port(plan, cluster, service)).or(matching.first()) else {
         let missing = none_matches("service", &cluster.services, &plan.label_selector, &plan.namespaces);
-        return match services().find(|one| !one.selector.is_empty() && plan.label_selector.matches(&one.selector)) {
-            Some(near) => {
-                format!(
-                    "{missing}; {} has them only in `spec.selector`, but monitors match `metadata.labels`",
-                    name(&**near)
-                )
-            }
-            None => missing,
-        };
+        return Mismatch(
+            match services().find(|one| !one.selector.is_empty() && plan.label_selector.matches(&one.selector)) {
+                Some(near) => {
+                    format!(
+                        "{missing}; {} has them only in `spec.selector`, but monitors match `metadata.labels`",
+                        name(&**near)
+                    )
+                }
+                None => missing,
+            },
+        );
     };
-    format!("the service {} matches but {}", name(*service), service_fault(plan, cluster, service))
+
+    let with_name = |fault| format!("the service {} matches but {fault}", name(*service));
+    match service_fault(plan, cluster, service) {
+        Idle(fault) => Idle(with_name(fault)),
+        Mismatch(fault) => Mismatch(with_name(fault)),
+    }
 }
 
 fn ports<'a>(cluster: &'a Cluster, service: &'a Service) -> impl Iterator<Item = &'a crate::objects::Port> {
@@ -69,11 +77,11 @@ fn has_port(plan: &CompiledEndpoint, cluster: &Cluster, service: &Service) -> bo
     !matches!(plan.ports, Ports::OfService(_)) || ports(cluster, service).any(|port| plan.ports.select_of_service(port))
 }
 
-fn service_fault(plan: &CompiledEndpoint, cluster: &Cluster, service: &Service) -> String {
+fn service_fault(plan: &CompiledEndpoint, cluster: &Cluster, service: &Service) -> Emptiness {
     let wanted = plan.port.as_ref().map(Port::to_string).unwrap_or_default();
     if !has_port(plan, cluster, service) {
         let known = list(ports(cluster, service).map(|port| (port.name.as_str(), port.number)));
-        return format!("has no port named `{wanted}`; it has {known}");
+        return Mismatch(format!("has no port named `{wanted}`; it has {known}"));
     }
     let subsets = endpoint_sets(cluster, service).flat_map(|set| &set.subsets);
     let endpoints: Vec<&Endpoint> = subsets.flat_map(|subset| &subset.endpoints).collect();
@@ -81,26 +89,27 @@ fn service_fault(plan: &CompiledEndpoint, cluster: &Cluster, service: &Service) 
     let pods: Vec<&Pod> =
         keys.filter_map(|key| Some(&**cluster.pods.get(&service.meta.key.namespace, &key.name)?)).collect();
     if endpoints.is_empty() && service.selector.is_empty() {
-        "has no endpoints, and no selector from which Kubernetes would create them".to_owned()
+        Mismatch("has no endpoints, and no selector from which Kubernetes would create them".to_owned())
     } else if endpoints.is_empty() {
         let labels: Vec<String> = service.selector.iter().map(|(key, value)| format!("{key}={value}")).collect();
-        format!("has no endpoints: no running pod has the labels `{}`", labels.join(","))
+        Idle(format!("has no endpoints: no running pod has the labels `{}`", labels.join(",")))
     } else if endpoints.iter().all(|endpoint| endpoint.terminating == Some(true)) {
-        "all its pods are terminating".to_owned()
+        Idle("all its pods are terminating".to_owned())
     } else if !pods.is_empty() && pods.iter().all(|pod| !plan.runs(&pod.phase)) {
-        "all its pods have terminated".to_owned()
+        Idle("all its pods have terminated".to_owned())
     } else if matches!(plan.ports, Ports::OfService(_)) {
-        format!("none of its endpoints has the port `{wanted}`; check that the pods declare that port's `targetPort`")
+        let advice = "check that the pods declare that port's `targetPort`";
+        Mismatch(format!("none of its endpoints has the port `{wanted}`; {advice}"))
     } else if matches!(plan.ports, Ports::All) {
-        "its endpoints have no ports".to_owned()
+        Mismatch("its endpoints have no ports".to_owned())
     } else if pods.is_empty() {
-        "its endpoints are not pods, which `targetPort` needs; use `port`".to_owned()
+        Mismatch("its endpoints are not pods, which `targetPort` needs; use `port`".to_owned())
     } else {
-        format!("its pods declare no port `{wanted}`; they have {}", declared(&pods))
+        Mismatch(format!("its pods declare no port `{wanted}`; they have {}", declared(&pods)))
     }
 }
 
-pub(super) fn of_pods(plan: &CompiledEndpoint, cluster: &Cluster) -> String {
+pub(super) fn of_pods(plan: &CompiledEndpoint, cluster: &Cluster) -> Emptiness {
     let matching = cluster.pods.within(&plan.namespaces).filter(|pod| plan.label_selector.matches(&pod.meta.labels));
     let matching: Vec<&Pod> = matching.map(|pod| &**pod).collect();
     let running: Vec<&Pod> =
@@ -109,15 +118,17 @@ pub(super) fn of_pods(plan: &CompiledEndpoint, cluster: &Cluster) -> String {
         (Some(pod), _) => {
             let wanted = plan.port.as_ref().map(Port::to_string).unwrap_or_default();
             let named = if matches!(plan.ports, Ports::Named(_)) { " named" } else { "" };
-            format!(
+            Mismatch(format!(
                 "the pod {} matches but declares no port{named} `{wanted}`; it has {}",
                 name(*pod),
                 declared(&[pod])
-            )
+            ))
         }
-        (None, Some(pod)) if plan.runs(&pod.phase) => format!("the pod {} matches but has no address yet", name(*pod)),
-        (None, Some(pod)) => format!("the pod {} matches but has terminated", name(*pod)),
-        (None, None) => none_matches("pod", &cluster.pods, &plan.label_selector, &plan.namespaces),
+        (None, Some(pod)) if plan.runs(&pod.phase) => {
+            Idle(format!("the pod {} matches but has no address yet", name(*pod)))
+        }
+        (None, Some(pod)) => Idle(format!("the pod {} matches but has terminated", name(*pod))),
+        (None, None) => Mismatch(none_matches("pod", &cluster.pods, &plan.label_selector, &plan.namespaces)),
     }
 }
 

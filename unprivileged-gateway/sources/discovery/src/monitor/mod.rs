@@ -30,7 +30,7 @@ pub use crate::operator::{PodMonitor, Probe, ProbeSpec, ScrapeConfig, ScrapeConf
 pub use crate::secrets::Secrets;
 pub(crate) use custom_jobs::CustomJobs;
 
-use crate::job::joined;
+use crate::job::{Emptiness, joined};
 use crate::object_cache::Resource;
 use crate::operator::spec::{Monitor, PodEndpoint, Port, ScrapeSpec, ServiceEndpoint};
 use crate::provider::{Inputs, Needs, Provider};
@@ -134,7 +134,7 @@ trait Kind: Sized {
     /// Returns the candidates that pass the prechecked steps.
     fn found(monitor: &Monitor<Self>, plan: &CompiledEndpoint, cluster: &Cluster) -> Vec<Self::Found>;
     /// Explains why [`Kind::found`] returned nothing.
-    fn empty_reason(plan: &CompiledEndpoint, cluster: &Cluster) -> String;
+    fn empty_reason(plan: &CompiledEndpoint, cluster: &Cluster) -> Emptiness;
 }
 
 impl Monitors {

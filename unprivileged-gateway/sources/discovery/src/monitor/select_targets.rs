@@ -8,6 +8,7 @@
 
 use super::rules::{self, Step};
 use super::{Cluster, CompiledEndpoint, Kind, empty_reason};
+use crate::job::Emptiness;
 use crate::object_cache::ObjectCache;
 use crate::object_cache::Resource;
 use crate::objects::{self, Endpoint, EndpointSet, Service};
@@ -136,7 +137,7 @@ impl Kind for ServiceEndpoint {
         found
     }
 
-    fn empty_reason(plan: &CompiledEndpoint, cluster: &Cluster) -> String {
+    fn empty_reason(plan: &CompiledEndpoint, cluster: &Cluster) -> Emptiness {
         empty_reason::of_services(plan, cluster)
     }
 }
@@ -208,7 +209,7 @@ impl Kind for PodEndpoint {
         found
     }
 
-    fn empty_reason(plan: &CompiledEndpoint, cluster: &Cluster) -> String {
+    fn empty_reason(plan: &CompiledEndpoint, cluster: &Cluster) -> Emptiness {
         empty_reason::of_pods(plan, cluster)
     }
 }

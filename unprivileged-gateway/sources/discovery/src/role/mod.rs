@@ -15,6 +15,7 @@ mod service;
 mod tests;
 
 use crate::discovered::Source;
+use crate::job::Emptiness;
 use crate::job_template::JobTemplate;
 use crate::object_cache::Resource;
 use crate::object_cache::{Caches, Cluster};
@@ -280,7 +281,9 @@ impl Provider for RoleJob {
         }
         let job = self.template.relabel(found, &mut self.cache);
         let job = match &self.query {
-            Ok(query) => job.with_problem(query.refusal(inputs.caches)).explained(|| query.nothing_found()),
+            Ok(query) => {
+                job.with_problem(query.refusal(inputs.caches)).explained(|| Emptiness::Idle(query.nothing_found()))
+            }
             Err(why) => job.with_problem(Some(why.clone())),
         };
         Jobs::from([(self.template.id(), job.or_unchanged(&mut self.last))])

@@ -7,6 +7,7 @@
 //!
 //! Limitation: if the cursor's entry has been vacuumed, journalctl resumes at the nearest remaining entry.
 
+pub mod access;
 mod entry;
 mod export;
 mod labels;
@@ -30,6 +31,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 use store::intake::IncomingFrame;
 use store::{Intake, SubmitResult, destinations_of};
+use telemetry::problems::{EVENT_LIFETIME, Finding, Kind, Raised, Unit};
 use telemetry::source::Source;
 use telemetry::{Telemetry, now_ns};
 use tokio::runtime::Handle;
@@ -51,6 +53,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// After this time without an entry, the reader polls less often.
 const QUIET_AFTER: Duration = Duration::from_secs(10);
 const QUIET_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval at which the access to the journal's files is checked.
+const ACCESS_CHECK_INTERVAL: Duration = Duration::from_secs(20);
+/// A journalctl that has run for this long works.
+const WORKS_AFTER: Duration = Duration::from_secs(5);
 /// The maximum number of bytes of journalctl's standard error that are logged.
 const STDERR_BYTES_MAX: u64 = 2_048;
 
@@ -167,6 +173,15 @@ impl Batch {
     }
 }
 
+/// What keeps a journal from being read.
+#[derive(Default)]
+struct Faults {
+    /// Why the last journalctl has ended.
+    of_child: Option<Raised>,
+    of_access: Option<Raised>,
+    access_checked_at: Option<Instant>,
+}
+
 struct JournalReader {
     multiline: Option<Multiline>,
     /// The fields of an entry that are read.
@@ -185,13 +200,14 @@ struct JournalReader {
 impl JournalReader {
     fn run(self, mut labels: EntryLabels) {
         let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
+        let mut faults = Faults::default();
         while !self.stop.is_cancelled() {
             let began = Instant::now();
             let mark = self.intake.store().synced_watermark(Signal::Logs, &Stream::Journal(self.stream));
             // The WAL's watermark of this journal holds the cursor of the last synced batch as its text.
             let cursor = mark.map(|mark| mark.text).filter(|cursor| !cursor.is_empty());
             let why = match self.spawn(cursor.as_deref()) {
-                Ok(child) => self.follow(child, cursor, &mut labels),
+                Ok(child) => self.follow(child, cursor, &mut labels, &mut faults),
                 Err(e) if e.kind() == std::io::ErrorKind::NotFound => {
                     format!("journalctl was not found; install systemd's tools, or remove `{}`", self.path)
                 }
@@ -205,7 +221,26 @@ impl JournalReader {
             }
             let pause = backoff.pause();
             tracing::warn!(again_in_s = pause.as_secs(), source = self.path, "cannot read the journal: {why}");
+            let remedy = "Correct this error; reading then resumes by itself.";
+            faults.of_child = Some(self.raise(&why, remedy));
             self.sleep(pause);
+        }
+    }
+
+    fn raise(&self, why: &str, remedy: &str) -> Raised {
+        let finding = Finding::new(Kind::JournalUnreadable, &self.path, format!("it is not read: {why}"), remedy);
+        self.telemetry.problems().raise(finding.after(WORKS_AFTER).asked_by(&self.path))
+    }
+
+    /// Updates the faults while a journalctl runs, which has started at `began`.
+    fn update_faults(&self, faults: &mut Faults, began: Instant, now: Instant) {
+        if faults.of_child.is_some() && now.duration_since(began) >= WORKS_AFTER {
+            faults.of_child = None;
+        }
+        if faults.access_checked_at.is_none_or(|at| now.duration_since(at) >= ACCESS_CHECK_INTERVAL) {
+            faults.access_checked_at = Some(now);
+            let error = access::check(&self.journal).err();
+            faults.of_access = error.map(|error| self.raise(&error.to_string(), error.remedy()));
         }
     }
 
@@ -235,7 +270,13 @@ impl JournalReader {
     }
 
     /// Reads until journalctl exits or the gateway stops, and returns the reason. The child is always reaped.
-    fn follow(&self, mut child: Child, stored: Option<String>, labels: &mut EntryLabels) -> String {
+    fn follow(
+        &self,
+        mut child: Child,
+        stored: Option<String>,
+        labels: &mut EntryLabels,
+        faults: &mut Faults,
+    ) -> String {
         let (Some(out), Some(err)) = (child.stdout.take(), child.stderr.take()) else {
             return "the output pipes of journalctl are missing".into();
         };
@@ -245,7 +286,7 @@ impl JournalReader {
         let reader = reader.spawn(move || read(out, &wanted, stored, &entries));
         let stderr_reader = std::thread::Builder::new().name("journal-errors".into()).spawn(move || read_stderr(err));
 
-        let ended = self.append_entries(&received, labels);
+        let ended = self.append_entries(&received, labels, faults);
         // This ends the reader thread if it is blocked on the full channel.
         drop(received);
         // It may have exited already; it is reaped in any case.
@@ -266,17 +307,25 @@ impl JournalReader {
 
     /// Appends entries to the WAL in batches until the child's output ends or the gateway stops. After an error,
     /// journalctl must be restarted.
-    fn append_entries(&self, received: &Receiver<Fields>, labels: &mut EntryLabels) -> Result<(), String> {
+    fn append_entries(
+        &self,
+        received: &Receiver<Fields>,
+        labels: &mut EntryLabels,
+        faults: &mut Faults,
+    ) -> Result<(), String> {
         let mut batch = Batch::default();
         // `writers` holds the entries of each process until they are joined to complete records.
         let can_resume = true;
         let mut writers = Writers::new(can_resume);
-        let mut last_entry = Instant::now();
+        let began = Instant::now();
+        let mut last_entry = began;
         let mut reading_clock = ReadingClock::new(last_entry);
         loop {
             let wait = self.max_wait(&batch, last_entry);
             let next = received.recv_timeout(wait);
-            let clock = reading_clock.tick(Instant::now(), wait);
+            let now = Instant::now();
+            let clock = reading_clock.tick(now, wait);
+            self.update_faults(faults, began, now);
 
             let has_output_ended = matches!(next, Err(RecvTimeoutError::Disconnected));
             if let Ok(fields) = next {
@@ -332,6 +381,10 @@ impl JournalReader {
     fn unreadable(&self, why: &str) {
         self.telemetry.refused(Source::Journal, Signal::Logs, "unreadable", 1);
         tracing::warn!("skipping a journal entry: {why}; it remains in the journal");
+        let text = format!("an entry was skipped: {why}");
+        let finding = Finding::new(Kind::JournalUnreadable, &self.path, text, "Read it with journalctl.");
+        let finding = finding.caused_by(format!("entries of {}", self.path)).costing(1, Unit::RecordsAffected);
+        self.telemetry.problems().note(finding, EVENT_LIFETIME);
     }
 
     /// Retries a batch until it is accepted, and reads nothing meanwhile. Fails if the WAL holds an unexpected

@@ -102,6 +102,11 @@ impl Connection {
         }
     }
 
+    /// Adds the sender to the list of problems.
+    pub(crate) fn list_as_refused(&self, why: &str) {
+        self.shared.refused_senders.note_connection(self.source, self.sender, why);
+    }
+
     pub(crate) fn count_failed_handshake(&self) {
         self.shared.counters.rejected_connection(self.source, "handshake");
     }
@@ -132,9 +137,14 @@ pub(super) async fn serve(
             Some(_) = connections.join_next(), if !connections.is_empty() => continue,
             accepted = accept(&port.socket, &limits) => accepted,
         };
-        let Some((socket, admitted)) = accepted else {
-            counters.rejected_connection(source, "too_many");
-            continue;
+        let (socket, admitted) = match accepted {
+            Some(Ok(accepted)) => accepted,
+            Some(Err(peer)) => {
+                counters.rejected_connection(source, "too_many");
+                shared.refused_senders.note_connection(source, peer, "it has too many; raise `max_connections`");
+                continue;
+            }
+            None => continue,
         };
         // A *brief* connection is over the limit. It is counted as rejected, but still served for a short time.
         if admitted.is_brief {
@@ -174,14 +184,14 @@ fn number_connection(socket: &TcpStream, source: Source, shared: &ListenerContex
     Some(numbers.add(socket.peer_addr().ok()?, socket.local_addr().ok()?.port()))
 }
 
-/// Waits for the next connection. Returns `None` if its peer has too many.
-async fn accept(listener: &TcpListener, limits: &Arc<Limits>) -> Option<(TcpStream, Admitted)> {
+/// Waits for the next connection. The error is the address of a peer that has too many.
+async fn accept(listener: &TcpListener, limits: &Arc<Limits>) -> Option<Result<(TcpStream, Admitted), IpAddr>> {
     loop {
         let slot = limits.slot().await?;
         match listener.accept().await {
             Ok((socket, peer)) => {
                 let _ = socket.set_nodelay(true);
-                return limits.admit(peer.ip(), slot).map(|admitted| (socket, admitted));
+                return Some(limits.admit(peer.ip(), slot).map(|admitted| (socket, admitted)).ok_or(peer.ip()));
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection; retrying");
@@ -204,7 +214,9 @@ async fn handshake_and_serve(
     match timeout(HANDSHAKE, tls.accept(socket)).await {
         Ok(Ok(stream)) => service.serve(stream, connection).await,
         Ok(Err(error)) => {
-            connection.admitted.notices().handshake_failed(connection.sender, &error);
+            if let Some(cause) = connection.admitted.notices().handshake_failed(connection.sender, &error) {
+                connection.list_as_refused(&format!("the TLS handshake has failed: {cause}"));
+            }
             connection.count_failed_handshake();
         }
         Err(_) => connection.count_failed_handshake(),

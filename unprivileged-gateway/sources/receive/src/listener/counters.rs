@@ -97,7 +97,7 @@ impl Counters for Telemetry {
 
     fn responded(&self, call: FinishedRequest) {
         if let Some(signal) = call.signal {
-            self.call(call.source, signal, &call.code.to_string(), call.took.as_secs_f64());
+            self.call(call.source, signal, call.code, call.took.as_secs_f64());
         }
     }
 }

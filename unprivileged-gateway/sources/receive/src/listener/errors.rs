@@ -1,6 +1,7 @@
 //! The errors of a request. Each protocol maps them to its own status codes.
 
 use super::counters::reason;
+use super::refused_senders::Explanation;
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
 use http_body_util::Full;
@@ -73,6 +74,15 @@ impl RequestError {
         }
     }
 
+    /// Returns what the list of problems says about the refusal.
+    pub(crate) fn explanation(&self, status: StatusCode) -> Explanation {
+        let cause = match self {
+            RequestError::Unserved(_) | RequestError::Unauthenticated(_) | RequestError::Unready(_) => self.message(),
+            _ => self.reason().to_owned(),
+        };
+        Explanation { status, cause, message: self.message(), is_temporary: self.retry_after().is_some() }
+    }
+
     /// Returns the retry delay, or `None` if waiting alone cannot make the request succeed.
     pub(crate) fn retry_after(&self) -> Option<Duration> {
         let wait = match self {
@@ -115,7 +125,7 @@ impl RequestError {
         if status == StatusCode::UNAUTHORIZED {
             response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static(auth_scheme));
         }
-        response
+        self.explanation(status).attach(response)
     }
 }
 

@@ -7,6 +7,7 @@ use super::connection::{BRIEF_IDLE, Connection, HANDSHAKE, REPLACED_DRAIN, Servi
 use super::header_timeout::HeaderTimer;
 use super::http2_preface;
 use super::numbers::ConnectionNumber;
+use super::refused_senders::{Explanation, RefusedSenders, RequestHead};
 use bytes::Bytes;
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use http_body::Body;
@@ -40,6 +41,8 @@ const PING_INTERVAL: Duration = Duration::from_secs(60);
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
 /// The maximum size of the read buffer of an HTTP/1.1 connection, in bytes.
 const HTTP_BUFFER_MAX: usize = 512 << 10;
+
+const USES_TLS: &str = "the sender uses TLS on a plain port; turn it off there, or add `tls` to the listener";
 
 /// A protocol on top of HTTP.
 pub(crate) trait Handler: Send + Sync + 'static {
@@ -85,7 +88,8 @@ pub(crate) fn response(status: StatusCode, kind: &'static str, body: Bytes) -> R
 }
 
 pub(crate) fn text(status: StatusCode, why: &str) -> Response<Full<Bytes>> {
-    response(status, "text/plain; charset=utf-8", format!("{why}\n").into())
+    let response = response(status, "text/plain; charset=utf-8", format!("{why}\n").into());
+    if status.is_success() { response } else { Explanation::fixed(status, why).attach(response) }
 }
 
 /// The [`Service`] of a handler.
@@ -126,6 +130,9 @@ impl<H: Handler> Service for Http<H> {
         if stream.is_http2() {
             serve_http2(stream, self.0.clone(), connection).await;
         } else if let Some(text) = http1_refusal {
+            if !stream.is_http1_read() {
+                connection.list_as_refused(if stream.is_tls() { USES_TLS } else { text });
+            }
             let _ = timeout(HANDSHAKE, stream.refuse_http1(text)).await;
             connection.count_failed_handshake();
         } else {
@@ -134,27 +141,54 @@ impl<H: Handler> Service for Http<H> {
     }
 }
 
-/// Adds the number by which the probe's reports link a request to the process that has sent it.
-fn with_connection_number(mut request: Request<Incoming>, number: Option<ConnectionNumber>) -> Request<Incoming> {
-    if let Some(number) = number {
-        request.extensions_mut().insert(number);
+/// Responds to the requests of one connection.
+struct Responder<H> {
+    handler: Arc<H>,
+    source: Source,
+    peer: IpAddr,
+    number: Option<ConnectionNumber>,
+    refused_senders: RefusedSenders,
+}
+
+impl<H: Handler> Responder<H> {
+    fn new(handler: Arc<H>, accepted: &Connection) -> Arc<Responder<H>> {
+        Arc::new(Responder {
+            handler,
+            source: accepted.source,
+            peer: accepted.admitted.peer,
+            number: accepted.number(),
+            refused_senders: accepted.shared.refused_senders.clone(),
+        })
     }
-    request
+
+    /// Adds the number by which the probe's reports link a request to the process that has sent it.
+    fn prepare(&self, request: &mut Request<Incoming>) -> RequestHead {
+        if let Some(number) = self.number {
+            request.extensions_mut().insert(number);
+        }
+        RequestHead::of(request)
+    }
+
+    fn finish(&self, head: &RequestHead, response: &Response<H::Body>) {
+        self.refused_senders.check(self.source, self.peer, head, response);
+    }
 }
 
 async fn serve_http2(stream: impl Stream, handler: Arc<impl Handler>, accepted: Connection) {
     let source = accepted.source;
-    let peer = accepted.admitted.peer;
     let window = accepted.admitted.window() as u32;
     let request_arrived = Arc::new(Notify::new());
     let notifier = request_arrived.clone();
-    let number = accepted.number();
-    let service = service_fn(move |request: Request<Incoming>| {
-        let handler = handler.clone();
+    let responder = Responder::new(handler, &accepted);
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        let responder = responder.clone();
         notifier.notify_one();
         // The future has several kilobytes. Unless it is boxed, it is copied at each step of spawning a task.
         Box::pin(async move {
-            Ok::<_, Infallible>(handler.respond(source, peer, with_connection_number(request, number)).await)
+            let head = responder.prepare(&mut request);
+            let response = responder.handler.respond(source, responder.peer, request).await;
+            responder.finish(&head, &response);
+            Ok::<_, Infallible>(response)
         })
     });
 
@@ -183,22 +217,37 @@ async fn serve_http2(stream: impl Stream, handler: Arc<impl Handler>, accepted: 
     let _ = timeout(REPLACED_DRAIN, connection).await;
 }
 
+/// The library responds to a request whose head it cannot read, so no handler sees that.
+fn list_unreadable_request(accepted: &Connection, served: hyper::Result<()>, is_tls: bool) {
+    match served {
+        Err(_) if is_tls => accepted.list_as_refused(USES_TLS),
+        Err(error) if error.is_parse_too_large() => {
+            accepted.list_as_refused(&format!(
+                "a request exceeds {HEADERS_MAX} headers or {HEADER_BYTES_MAX} bytes of them (431)"
+            ));
+        }
+        Err(error) if error.is_parse() => accepted.list_as_refused("the sender does not speak HTTP on this port"),
+        _ => {}
+    }
+}
+
 async fn serve_http1(stream: http2_preface::Prefixed<impl Stream>, handler: Arc<impl Handler>, accepted: Connection) {
     let Connection { source, old_at, .. } = accepted;
-    let peer = accepted.admitted.peer;
     let is_brief = accepted.admitted.is_brief;
     let timer = HeaderTimer::new();
-    let number = accepted.number();
+    let responder = Responder::new(handler, &accepted);
     let header_timer = timer.clone();
     let keep_alive = accepted.shared.keep_alive.clone();
-    let service = service_fn(move |request: Request<Incoming>| {
-        let handler = handler.clone();
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        let responder = responder.clone();
         let header_timer = header_timer.clone();
         let keep_alive = keep_alive.clone();
         async move {
             // The timeout for headers is suspended while this guard lives.
             let _busy = header_timer.head_is_read();
-            let mut response = handler.respond(source, peer, with_connection_number(request, number)).await;
+            let head = responder.prepare(&mut request);
+            let mut response = responder.handler.respond(source, responder.peer, request).await;
+            responder.finish(&head, &response);
             let is_too_old = || old_at.is_some_and(|at| Instant::now() >= at);
             if is_brief || is_too_old() || keep_alive.is_disabled.load(Ordering::Relaxed) {
                 response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
@@ -207,6 +256,7 @@ async fn serve_http1(stream: http2_preface::Prefixed<impl Stream>, handler: Arc<
         }
     });
 
+    let is_tls = stream.is_tls();
     let io = TokioIo::new(stream.timed(timer.clone()));
     let mut builder = hyper::server::conn::http1::Builder::new();
     builder
@@ -219,7 +269,7 @@ async fn serve_http1(stream: http2_preface::Prefixed<impl Stream>, handler: Arc<
     tokio::select! {
         // If the first bytes of a request were read, it must begin before a stop is noticed.
         biased;
-        _ = connection.as_mut() => return,
+        served = connection.as_mut() => return list_unreadable_request(&accepted, served, is_tls),
         () = timer.head_is_late() => return,
         () = accepted.stopped() => {}
     }

@@ -40,6 +40,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Prefixed<S> {
         self.front == PREFACE[..]
     }
 
+    /// Whether the bytes begin with the record of a TLS handshake.
+    pub(super) fn is_tls(&self) -> bool {
+        self.front.first() == Some(&0x16)
+    }
+
+    /// Whether the bytes begin a request that carries no records, such as a health check.
+    pub(super) fn is_http1_read(&self) -> bool {
+        self.front.starts_with(b"GET") || self.front.starts_with(b"HEAD")
+    }
+
     /// Reports every later read to `timer`.
     pub(super) fn timed(self, timer: Arc<HeaderTimer>) -> Prefixed<S> {
         Prefixed { timer: Some(timer), ..self }

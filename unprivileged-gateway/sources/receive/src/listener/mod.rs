@@ -20,6 +20,7 @@ mod http2_preface;
 mod limits;
 pub(crate) mod notices;
 pub(crate) mod numbers;
+pub(crate) mod refused_senders;
 mod services;
 pub(crate) mod sockets;
 mod tenants;
@@ -28,6 +29,7 @@ mod threads;
 pub use connection::DRAIN;
 pub use http::KeepAlive;
 pub use numbers::ConnectionNumbers;
+pub use refused_senders::RefusedSenders;
 pub use services::ListenerServices;
 pub use threads::start_threads;
 
@@ -56,6 +58,7 @@ pub struct ListenerContext {
     pub keep_alive: KeepAlive,
     /// This is `None` if no probe is configured.
     pub numbers: Option<ConnectionNumbers>,
+    pub refused_senders: RefusedSenders,
     pub(crate) sockets: Sockets,
 }
 
@@ -66,6 +69,7 @@ impl ListenerContext {
             counters,
             keep_alive: KeepAlive::default(),
             numbers: None,
+            refused_senders: RefusedSenders::default(),
             sockets: Sockets::default(),
         }
     }

@@ -29,14 +29,16 @@ impl Notices {
         }
     }
 
-    /// Explains a failed handshake. A peer that closes the connection is not logged, because health checks do that.
-    pub(super) fn handshake_failed(&self, sender: IpAddr, error: &io::Error) {
-        let Some(error) = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) else { return };
+    /// Logs and returns the cause of a failed handshake. A peer that closes the connection has none, because health
+    /// checks do that.
+    pub(super) fn handshake_failed(&self, sender: IpAddr, error: &io::Error) -> Option<&'static str> {
+        let error = error.get_ref()?.downcast_ref::<Error>()?;
         let cause = cause(error);
         if self.try_record(sender, cause) {
             let sender = sender.to_canonical();
             tracing::warn!(listener = self.section, %sender, %error, "the TLS handshake has failed: {cause}");
         }
+        Some(cause)
     }
 
     /// Returns whether a problem may be logged now, and if so records it as logged.

@@ -10,6 +10,7 @@ use crate::listener::counters::reason;
 use crate::listener::decompress::ContentCoding;
 use crate::listener::errors::RequestError;
 use crate::listener::http::text;
+use crate::listener::refused_senders::Explanation;
 use bytes::Bytes;
 use encoding_rs::{Encoding, UTF_8, WINDOWS_1252};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
@@ -118,7 +119,7 @@ impl Outcome {
         for (flaw, Skipped { count, first }) in self.skipped {
             let _ = write!(why, "; {count} skipped as {}: {first}", flaw.reason());
         }
-        text(StatusCode::BAD_REQUEST, &why)
+        Explanation::invalid_records().attach(text(StatusCode::BAD_REQUEST, &why))
     }
 }
 

@@ -13,6 +13,7 @@ use crate::listener::body::{Reader, STEP};
 use crate::listener::call::Call;
 use crate::listener::decompress::{ContentCoding, GRPC_ENCODINGS};
 use crate::listener::errors::RequestError;
+use crate::listener::refused_senders::Explanation;
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body::{Body, Frame};
@@ -58,6 +59,9 @@ where
     let signal = signal_of(request.uri().path());
     let mut call = Call::start(&*shared.counters, Source::OtlpGrpc, signal);
     let (code, response) = match export(shared, peer, request, &mut call).await {
+        Ok(taken) if taken.rejected > 0 => {
+            (Code::Ok, Explanation::invalid_records().attach(Response::new(ResponseBody::full(taken))))
+        }
         Ok(taken) => (Code::Ok, Response::new(ResponseBody::full(taken))),
         Err(error) => {
             call.refused(&error);
@@ -78,7 +82,7 @@ pub(super) fn is_grpc<B>(request: &Request<B>) -> bool {
 fn not_grpc() -> Response<ResponseBody> {
     let mut response = Response::new(ResponseBody::empty());
     *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
-    response
+    Explanation::fixed(response.status(), "this port accepts only gRPC").attach(response)
 }
 
 fn with_type(mut response: Response<ResponseBody>) -> Response<ResponseBody> {
@@ -95,7 +99,7 @@ fn refused(error: &RequestError) -> Response<ResponseBody> {
     if let RequestError::Compression(_) = error {
         response.headers_mut().insert("grpc-accept-encoding", HeaderValue::from_static(GRPC_ENCODINGS));
     }
-    response
+    error.explanation(error.http()).attach(response)
 }
 
 async fn export<I, B>(

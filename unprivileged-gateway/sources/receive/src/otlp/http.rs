@@ -9,6 +9,7 @@ use crate::listener::counters::reason;
 use crate::listener::decompress::ContentCoding;
 use crate::listener::errors::{RequestError, retry_after_seconds};
 use crate::listener::http::response;
+use crate::listener::refused_senders::Explanation;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body::Body;
@@ -80,6 +81,9 @@ where
         Err(response) => *response,
         Ok((signal, tenant, encoding)) => {
             match export(shared, peer, tenant, request, signal, encoding, &mut call).await {
+                Ok(taken) if taken.rejected > 0 => {
+                    Explanation::invalid_records().attach(accepted(signal, encoding, taken))
+                }
                 Ok(taken) => accepted(signal, encoding, taken),
                 Err(error) => {
                     call.refused(&error);
@@ -266,9 +270,9 @@ fn error_response(error: &RequestError, encoding: Encoding) -> Response<Full<Byt
     if let Some(wait) = error.retry_after() {
         response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(retry_after_seconds(wait)));
     }
-    response
+    error.explanation(error.http()).attach(response)
 }
 
 fn text(status: StatusCode, body: &'static str) -> Response<Full<Bytes>> {
-    response(status, "text/plain", Bytes::from_static(body.as_bytes()))
+    Explanation::fixed(status, body).attach(response(status, "text/plain", Bytes::from_static(body.as_bytes())))
 }

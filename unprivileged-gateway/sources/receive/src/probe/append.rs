@@ -13,6 +13,7 @@
 use super::containers;
 use super::files::{ChunkContext, LogFile};
 use super::inbox::Disconnect;
+use super::problems::note_file_fault;
 use super::queued_frame::{AppendedTotals, Gap, QueuedFrame};
 use super::records::{BuiltFrame, Chunk, OpenRecords};
 use super::stacks::{self, WindowOrigin};
@@ -173,7 +174,7 @@ impl AppendAttempt<'_> {
 
         let (consumed, is_misread) = self.records.push(stages, rules, chunk, &bytes.slice(..len));
         if is_misread {
-            self.telemetry.probe().file_fault(&chunk.file.path, FileFault::Encoding);
+            note_file_fault(self.telemetry, &chunk.file.path, FileFault::Encoding);
         }
         consumed
     }
@@ -280,7 +281,7 @@ impl AppendAttempt<'_> {
             Ok(AppendResult::New(receipt)) => {
                 self.count(receipt, frame.source, frame.items.into(), len as u64);
                 if is_misread {
-                    self.telemetry.probe().file_fault(&file.path, FileFault::Encoding);
+                    note_file_fault(self.telemetry, &file.path, FileFault::Encoding);
                 }
                 Ok(FrameOutcome::Covered)
             }

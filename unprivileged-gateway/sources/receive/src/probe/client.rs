@@ -4,7 +4,7 @@
 use super::containers::ContainerRules;
 use super::inbox::{Disconnect, FrameReader};
 use super::session::{self, ProbeContext};
-use super::status::ProbeState;
+use super::status::{PodLogs, ProbeState};
 use crate::listener::ListenerServices;
 use component::{Component, PrepareError, Prepared, Role, Task};
 use config::Config;
@@ -115,6 +115,8 @@ impl Component for ProbeSettings {
 impl Setup {
     pub(super) async fn run(self, probe_state: ProbeState) {
         let Setup { socket, node, sources, containers, window, intake, budget, telemetry, lines, stop, .. } = self;
+        let pod_logs = PodLogs { pods: lines.pods().clone(), intake: intake.clone() };
+        probe_state.expect(sources.keys().cloned().collect(), pod_logs);
         let limits = Limits::default();
         let warned = Default::default();
         let mut context = ProbeContext {
@@ -169,5 +171,6 @@ impl Setup {
             stop.run_until_cancelled(tokio::time::sleep(pause)).await;
         }
         context.probe_state.gone(None);
+        context.probe_state.expect_nothing();
     }
 }

@@ -13,10 +13,12 @@ use logs::file::{LogFileInfo, PodLogPath};
 use model::envelope::{FileRef, FrameKind, IntakeMetadata};
 use model::file_roots::{DOCKER, PODS};
 use model::signal::Signal;
+use pods::PodIndex;
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Write;
 use std::sync::Arc;
-use store::enrich::lines::FileMetadata;
+use std::time::Duration;
+use store::enrich::lines::{FileMetadata, LogFileMetadata};
 use store::intake::IncomingFrame;
 use telemetry::source::Source;
 use wal::{FileKey, FrameOrigin, Stream};
@@ -36,6 +38,14 @@ pub(super) struct Taken {
     /// The number of bytes of the file that were consumed.
     pub(super) consumed: usize,
     pub(super) wants_more: bool,
+}
+
+/// Returns the log file of a container as the rules of `logs.pods` will see it.
+pub(super) fn pod_file_info(log: &PodLogPath, pods: &PodIndex) -> LogFileInfo {
+    let PodLogPath { namespace, pod, uid, container, restart } = log;
+    let FileMetadata { enrichment, labels } = LogFileMetadata::new(pods.clone(), Duration::ZERO).known(log);
+    let path = format!("{namespace}_{pod}_{uid}/{container}/{restart}.log");
+    LogFileInfo::new(&FileRef { root: PODS.to_owned(), path, labels, ..FileRef::default() }, &enrichment)
 }
 
 /// A file that the probe has announced.

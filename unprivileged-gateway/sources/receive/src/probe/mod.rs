@@ -8,9 +8,11 @@
 mod append;
 mod client;
 mod containers;
+mod coverage;
 mod decode;
 mod files;
 mod inbox;
+mod problems;
 mod queued_frame;
 mod records;
 mod session;

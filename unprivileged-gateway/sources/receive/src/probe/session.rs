@@ -8,6 +8,7 @@
 use super::containers::ContainerRules;
 use super::files::{AnnouncedFiles, ChunkContext, Sources};
 use super::inbox::{Disconnect, FrameReader, ReceivedFrame};
+use super::problems::{note_file_fault, note_loss};
 use super::queued_frame::{Gap, QueuedFrame};
 use super::stacks::{self, WindowContext, WindowOrigin};
 use super::status::ProbeState;
@@ -92,6 +93,8 @@ pub(super) struct Session<'a, S> {
     pods_changed: watch::Receiver<()>,
     /// The intervals that the probe follows, or `None` if it cannot be told the gateway's maximum delay.
     intervals: Option<Intervals>,
+    /// It is false while the queues are full.
+    is_reading: bool,
     last_frame: Instant,
     last_tick: Instant,
 }
@@ -129,6 +132,7 @@ pub(super) async fn run<S: AsyncRead + AsyncWrite>(
         blocked_by: [None, None],
         pods_changed,
         intervals,
+        is_reading: true,
         last_frame: Instant::now(),
         last_tick: Instant::now(),
     };
@@ -214,6 +218,9 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
     async fn next_event(&mut self) -> Result<Event, Disconnect> {
         let context = &*self.context;
         let has_capacity = !self.logs.is_full() && !self.profiles.is_full();
+        if std::mem::replace(&mut self.is_reading, has_capacity) != has_capacity {
+            context.probe_state.set_reading(has_capacity);
+        }
         let has_queued_frames = self.logs.has_queued_frames() || self.profiles.has_queued_frames();
         let has_open_records = self.logs.has_open_records();
 
@@ -256,6 +263,10 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
             let mut report_gap = |missing: Gap| {
                 tracing::warn!(missing.what, "data from the probe is missing; recording the gap");
                 telemetry.probe().gap(gap, missing.amount);
+                match gap {
+                    ProbeGap::LogBytes => note_loss(telemetry, &missing.what, "log files", missing.amount),
+                    ProbeGap::Stacks => note_loss(telemetry, "CPU profiles", "profiles", 0),
+                }
             };
             let refusal = queue.append(&context.intake, telemetry, &mut context.lines, &mut report_gap)?;
 
@@ -344,8 +355,9 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
     fn handle_closed(&mut self, closed: ipc::Closed, permit: Permit) -> Result<(), String> {
         let file = self.files.close(closed.file)?;
         match closed.reason.as_str() {
-            ipc::DAMAGED => self.context.telemetry.probe().file_fault(&file.path, FileFault::Damaged),
-            ipc::UNREADABLE => self.context.telemetry.probe().file_fault(&file.path, FileFault::Unreadable),
+            ipc::DAMAGED => note_file_fault(&self.context.telemetry, &file.path, FileFault::Damaged),
+            ipc::UNREADABLE => note_file_fault(&self.context.telemetry, &file.path, FileFault::Unreadable),
+            ipc::DROPPED => note_loss(&self.context.telemetry, &file.path, "deleted files", 0),
             _ => {}
         }
 

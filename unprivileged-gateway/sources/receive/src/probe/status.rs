@@ -1,20 +1,29 @@
-//! The probe's connection, last status and last error, for the web UI. Rates cover its last [`RATE_WINDOW`] status
-//! messages.
+//! The probe's connection, last status and last error, for the web UI and the list of problems. Rates cover its last
+//! [`RATE_WINDOW`] status messages.
 
+use super::coverage::{self, Reported};
+use super::problems;
 use crate::listener::ConnectionNumbers;
 use api::{CpuRate, ProbeHello, ProbeRates, ProbeResponse};
-use ipc::{Hello, Status};
+use ipc::{FileReport, Hello, PodContainers, Status};
+use model::file_roots::PODS;
 use model::hex;
 use parking_lot::Mutex;
+use pods::PodIndex;
 use std::collections::VecDeque;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
+use store::Intake;
+use telemetry::problems::Observations;
 use telemetry::{LastError, Telemetry, unix_ms};
 
 /// The number of status messages over which rates are computed. The probe sends one per second.
 const RATE_WINDOW: usize = 10;
 /// The maximum number of entries that are shown of a list. The probe is trusted, but its lists are still bounded.
 const LISTED_MAX: usize = 1024;
+/// The probe sends its status, and its report of the files, at least every ten seconds.
+const STALLED_AFTER: Duration = Duration::from_secs(30);
 
 /// A handle to the probe's state. It is cheap to clone, and all clones share the state.
 #[derive(Clone)]
@@ -37,6 +46,22 @@ struct ConnectionStatus {
     hello: Option<Hello>,
     /// The latest status messages since the probe started, oldest first.
     recent_status: VecDeque<Status>,
+    /// The last report of the connected probe, and apart from it the containers, which the API does not show.
+    files: Option<FileReport>,
+    containers: Option<PodContainers>,
+    /// When the probe has last shown that it works. It is `None` while the gateway does not read from it.
+    heard_at: Option<Instant>,
+    /// The sets of files that the configuration names.
+    sources: Vec<String>,
+    /// It is `None` while the client does not run.
+    pod_logs: Option<PodLogs>,
+}
+
+/// What tells which containers should be read.
+#[derive(Clone)]
+pub(super) struct PodLogs {
+    pub(super) pods: PodIndex,
+    pub(super) intake: Intake,
 }
 
 impl ProbeState {
@@ -51,6 +76,23 @@ impl ProbeState {
     /// Returns the connections that are compared with those which the probe reports. The listeners add to them.
     pub fn connections(&self) -> &ConnectionNumbers {
         &self.0.connections
+    }
+
+    /// Records what the configuration asks of the probe.
+    pub(super) fn expect(&self, sources: Vec<String>, pod_logs: PodLogs) {
+        let mut state = self.0.state.lock();
+        state.sources = sources;
+        state.pod_logs = Some(pod_logs);
+    }
+
+    /// Releases the store, which must not outlive the gateway's components.
+    pub(super) fn expect_nothing(&self) {
+        self.0.state.lock().pod_logs = None;
+    }
+
+    /// While the gateway does not read, the probe's silence says nothing about the probe.
+    pub(super) fn set_reading(&self, is_reading: bool) {
+        self.0.state.lock().heard_at = is_reading.then(Instant::now);
     }
 
     /// Records that a probe connected.
@@ -68,6 +110,9 @@ impl ProbeState {
         state.connected = true;
         state.since_ms = unix_ms();
         state.hello = Some(hello);
+        state.files = None;
+        state.containers = None;
+        state.heard_at = Some(Instant::now());
         self.0.telemetry.probe().connected(true);
     }
 
@@ -87,6 +132,14 @@ impl ProbeState {
         status.groups.truncate(LISTED_MAX);
         status.dropped_proof.truncate(LISTED_MAX);
         let mut state = self.0.state.lock();
+        // Another thread of the probe sends the status, so only the report shows that it still reads files.
+        if status.files.is_some() || state.files.is_none() {
+            state.heard_at = Some(Instant::now());
+        }
+        if let Some(mut report) = status.files.take() {
+            state.containers = report.containers.take();
+            state.files = Some(report);
+        }
         if let Some(hello) = &state.hello {
             self.0.telemetry.probe().status(hello.start, &status);
         }
@@ -135,8 +188,48 @@ impl ProbeState {
             hello,
             status: state.recent_status.back().cloned(),
             rates: if state.connected { rates(&state.recent_status) } else { ProbeRates::default() },
+            files: state.files.clone(),
         }
     }
+
+    /// Reports what the probe does not collect. `kubernetes_node` is the name that Kubernetes has for this machine.
+    pub fn observe(&self, kubernetes_node: &str, observed: &mut Observations) {
+        let shown = self.shown();
+        let state = self.0.state.lock();
+        let is_stalled = state.heard_at.is_some_and(|at| at.elapsed() >= STALLED_AFTER);
+        let is_reading = state.heard_at.is_some();
+        let sources = state.sources.clone();
+        let pod_logs = state.pod_logs.clone();
+        let containers = state.containers.as_ref().map(Reported::new);
+        drop(state);
+
+        let reported = if !shown.connected {
+            observed.add(problems::disconnected(&shown));
+            Some(Reported::nothing())
+        } else if is_stalled {
+            observed.add(problems::stalled(&shown));
+            Some(Reported::nothing())
+        } else {
+            problems::observe(&shown, &sources, &self.0.telemetry, observed);
+            if reads_logs(&shown) {
+                containers.filter(|_| is_reading)
+            } else {
+                Some(Reported::new(&PodContainers::default()))
+            }
+        };
+
+        if let (Some(reported), Some(PodLogs { pods, intake })) = (reported, pod_logs)
+            && sources.iter().any(|source| source == PODS)
+            && pods.is_watched()
+        {
+            coverage::observe(&reported, kubernetes_node, &pods, &intake.stages(), observed);
+        }
+    }
+}
+
+fn reads_logs(probe: &ProbeResponse) -> bool {
+    let mut features = probe.hello.iter().flat_map(|hello| &hello.features);
+    features.all(|feature| feature.name != "logs" || feature.on)
 }
 
 fn rates(statuses: &VecDeque<Status>) -> ProbeRates {

@@ -7,6 +7,7 @@ use crate::listener::counters::reason;
 use crate::listener::decompress::ContentCoding;
 use crate::listener::errors::RequestError;
 use crate::listener::http::{response, text};
+use crate::listener::refused_senders::Explanation;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::Full;
@@ -96,7 +97,7 @@ impl Outcome {
             for (flaw, Skipped { count, first }) in self.skipped {
                 let _ = write!(why, "; {count} skipped as {}: {first}", flaw.reason());
             }
-            response = text(StatusCode::BAD_REQUEST, &why);
+            response = Explanation::invalid_records().attach(text(StatusCode::BAD_REQUEST, &why));
         }
         with_written(response, self.written)
     }

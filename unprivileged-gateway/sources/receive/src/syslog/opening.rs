@@ -52,6 +52,7 @@ pub(super) async fn open(
     if is_refused {
         let problem = "the sender uses TLS on a plain port; turn it off there, or add `tls` to the listener";
         connection.admitted.notices().warn(connection.sender, problem);
+        connection.list_as_refused(problem);
     }
     !is_refused
 }
@@ -62,6 +63,7 @@ async fn apply_header(socket: &mut TcpStream, start: Start, balancers: &[IpNet],
     let Ok(Some(header)) = timeout(HANDSHAKE, read_header(socket, start)).await else {
         let problem = "closing a connection whose PROXY header is invalid; check the load balancer";
         connection.admitted.notices().warn(peer, problem);
+        connection.list_as_refused("its PROXY header is invalid; check the load balancer");
         return false;
     };
     if balancers.iter().any(|network| network.contains(&peer)) {

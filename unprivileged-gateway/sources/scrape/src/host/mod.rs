@@ -25,6 +25,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::Instant;
 use telemetry::Telemetry;
+use telemetry::problems::{Finding, Kind, Raised};
 use telemetry::source::Source;
 
 pub(crate) struct SampleWriter<'a> {
@@ -75,7 +76,7 @@ pub struct Host {
     mounts: Mounts,
     telemetry: Telemetry,
     /// The errors of the last scrape, so that a lasting error is logged only once.
-    reported_errors: Mutex<BTreeMap<&'static str, Reason>>,
+    reported_errors: Mutex<BTreeMap<&'static str, (Reason, Option<Raised>)>>,
 }
 
 impl Host {
@@ -105,11 +106,23 @@ impl Host {
             }
             Err(unread) => {
                 self.telemetry.host_unread(name, unread.reason.name());
-                if reported.insert(name, unread.reason) != Some(unread.reason) {
+                let before = reported.insert(name, (unread.reason, self.raise(name, &unread)));
+                if before.is_none_or(|(reason, _)| reason != unread.reason) {
                     tracing::warn!(collector = name, "{unread}; skipping this collector");
                 }
             }
         }
+    }
+
+    /// A kernel may lack what a collector reads, or keep it from ordinary users. Only the operator names a directory of
+    /// text files.
+    fn raise(&self, collector: &str, unread: &HostReadError) -> Option<Raised> {
+        if matches!(unread.reason, Reason::Missing | Reason::Denied) && collector != "textfile" {
+            return None;
+        }
+        let subject = format!("scrape.host ({collector})");
+        let finding = Finding::new(Kind::MetricsIncomplete, subject, unread.to_string(), "Repair that file or mount.");
+        Some(self.telemetry.problems().raise(finding.asked_by("scrape.host")))
     }
 }
 

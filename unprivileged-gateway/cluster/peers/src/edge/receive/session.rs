@@ -33,6 +33,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use store::name_label::NameLabel;
+use telemetry::problems::{EVENT_LIFETIME, Finding, Kind};
 use telemetry::unix_ms;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -139,7 +140,10 @@ async fn serve_join(
             let _ = timeout(ISSUED_MAX, send_final(&mut control.out, Message::Issued(certificate))).await;
             connection.close(CLOSED, b"");
         }
-        Err(refused) => refuse(context, connection, control, refused).await,
+        Err(refused) => {
+            note_refused(context, connection.remote_address(), "", "join", &refused.why);
+            refuse(context, connection, control, refused).await;
+        }
     }
 }
 
@@ -157,6 +161,9 @@ async fn admit_and_serve(
         Ok(admitted) => admitted,
         Err(refused) => {
             tracing::warn!(%address, node, name, why = refused.why, "refused a gateway");
+            if refused.reason != Reason::Unavailable {
+                note_refused(context, address, &name, refused.reason.name(), &refused.why);
+            }
             list_as_refused(context, connection, name, &refused);
             return refuse(context, connection, control, refused).await;
         }
@@ -176,6 +183,23 @@ async fn admit_and_serve(
 fn report_failed_handshake(context: &SessionContext, address: SocketAddr, why: &str) {
     tracing::warn!(%address, why, "refused a gateway: the handshake failed");
     context.telemetry.edges().refused("handshake");
+    // A handshake that times out is a lost connection, and not a refusal.
+    if !why.contains("timed out") {
+        note_refused(context, address, "", "handshake", &format!("the handshake has failed: {why}"));
+    }
+}
+
+/// Adds a gateway to the list of problems. `name` is what it calls itself, or an empty string.
+fn note_refused(context: &SessionContext, address: SocketAddr, name: &str, cause: &str, why: &str) {
+    // Members refuse each other's connections whenever one of them stops.
+    if matches!(context.listener, PeerAuth::Members { .. }) {
+        return;
+    }
+    let address = address.ip().to_canonical();
+    let subject = if name.is_empty() { address.to_string() } else { format!("{name} at {address}") };
+    let remedy = "Check the edge's certificate or token, or stop it. It keeps its records meanwhile.";
+    let finding = Finding::new(Kind::SenderRefused, subject, format!("receive.edge refuses it: {why}"), remedy);
+    context.telemetry.problems().note(finding.caused_by(format!("edge {cause}")), EVENT_LIFETIME);
 }
 
 async fn refuse(context: &SessionContext, connection: &Connection, mut control: Control, refused: Refused) {

@@ -10,7 +10,9 @@ use crate::edge::message_reader::MessageReader;
 use crate::join::{CORE_NAME, NewKey, Token};
 use crate::query::{self, Queries, Signals};
 use crate::transport::{self, KEEP_ALIVE, KEEP_ALIVE_MAX};
-use crate::wire::{ALPN, GoAway, Hello, Message, Permission, QueryOffer, Refused, Report, VERSION, Welcome};
+use crate::wire::{
+    ALPN, GoAway, Hello, Message, Permission, QueryOffer, REVISION_OF_PROBLEMS, Refused, Report, VERSION, Welcome,
+};
 use api::{NODE_REPORT_INTERVAL, NodeReport};
 use bytes::Bytes;
 use config::MAX_DELAY_DEFAULT;
@@ -213,7 +215,7 @@ impl QuicConnector {
         let reports = async {
             tokio::select! {
                 _ = connection.closed() => {}
-                () = self.send_reports(&mut out), if core.takes_reports && is_first => {}
+                () = self.send_reports(&mut out, core.revision), if core.takes_reports && is_first => {}
             }
         };
         // Without the permission, the limits of the connection do not let the core open a stream.
@@ -296,7 +298,7 @@ impl QuicConnector {
     }
 
     /// Sends node reports until the stream fails.
-    async fn send_reports(&self, out: &mut SendStream) {
+    async fn send_reports(&self, out: &mut SendStream, revision: u8) {
         // An old core calls an edge silent after 35 s.
         let max_delay = if self.has_old_core { MAX_DELAY_DEFAULT } else { self.ends.max_delay };
         let interval = NODE_REPORT_INTERVAL.max(6 * max_delay);
@@ -307,7 +309,8 @@ impl QuicConnector {
         loop {
             if let Some(own) = self.services.telemetry.fleet().own() {
                 let lag_ms = own.lag_ms.saturating_sub(allowed_ms);
-                let node = NodeReport { lag_ms, interval_ms: interval.as_millis() as u64, ..own };
+                let problems = own.problems.filter(|_| revision >= REVISION_OF_PROBLEMS);
+                let node = NodeReport { lag_ms, interval_ms: interval.as_millis() as u64, problems, ..own };
                 let report = Message::Report(Report { node, sent_ms: telemetry::unix_ms() });
                 if out.write_all(&report.bytes(0)).await.is_err() {
                     return;

@@ -1,4 +1,4 @@
-//! `gateway top`: shows live rates of the running gateway.
+//! `gateway top`: shows the problems and the live rates of the running gateway.
 //!
 //! Rates are computed from two samples ([`StatusDelta`]) with the gateway's own clock, so a late response does not
 //! distort them. Traces, metrics and profiles arrive in batches, so their rates come from the gateway's [`History`].
@@ -10,7 +10,8 @@ mod screen;
 
 use crate::cli::{Exit, RefreshOptions};
 use crate::commands::client::{Client, ClientError};
-use crate::commands::text::{Alignment, age, counted, printable, size, table};
+use crate::commands::problems;
+use crate::commands::text::{Alignment, age, counted, printable, size, table, wrapped};
 use api::{DestinationStatus, SignalDetails, StatusResponse};
 use config::Config;
 use history::History;
@@ -21,13 +22,6 @@ use std::time::Duration;
 
 /// It leaves time for a node that does not respond.
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// The maximum length of an error, a reason or a source name.
-const TEXT_CHARS: usize = 120;
-
-/// The maximum length of a destination's summary.
-const SUMMARY_CHARS: usize = 480;
-/// The maximum length of a refusal's text, which is wrapped below the table.
-const REFUSAL_CHARS: usize = 640;
 
 type StatusResult = Result<(StatusResponse, History), ClientError>;
 
@@ -83,7 +77,7 @@ pub fn run(config: &Config, refresh: RefreshOptions, out: &mut dyn Write, err: &
             document = StatusDelta { before: before.as_ref().filter(|_| last_error.is_none()), now, history }
                 .document(width)?;
             if let Some(error) = last_error {
-                document = format!("{}\n{document}", printable(&format!("error: {error}"), width));
+                document = wrapped("", &printable(&format!("error: {error}"), usize::MAX), width) + &document;
             }
             screen.draw(&document, height, out)?;
             // The first table has no rates yet, so it does not count.
@@ -129,25 +123,32 @@ impl StatusDelta<'_> {
         let mut out = Vec::new();
         let now = self.now;
 
-        writeln!(
-            out,
-            "{}, version {}, up {}; {} of {} on disk; {}\n",
+        let readiness = match now.ready.why.first() {
+            Some(why) => format!("not ready: {}", printable(why, usize::MAX)),
+            None => "ready".to_owned(),
+        };
+        let head = format!(
+            "{}, version {}, up {}; {} of {} on disk; {readiness}",
             printable(&now.node.name, 64),
             printable(&now.node.version, 32),
             self.time_since(now.node.started_ms),
             size(now.storage.bytes),
             size(now.storage.max_bytes),
-            match now.ready.why.first() {
-                Some(why) => format!("not ready: {}", printable(why, TEXT_CHARS)),
-                None => "ready".to_owned(),
-            },
-        )?;
+        );
+        write!(out, "{}", wrapped("", &head, width))?;
+        match &now.problems {
+            Some(list) => {
+                let nodes = now.nodes.as_ref().map_or(1, |all| all.count);
+                writeln!(out, "{}", problems::brief(list, nodes, now.now_ms, width))?;
+            }
+            None => writeln!(out, "This version of the gateway has no list of problems.\n")?,
+        }
+
         self.signals(&mut out)?;
         writeln!(out)?;
-        self.destinations(&mut out)?;
+        self.destinations(width, &mut out)?;
         now.nodes.iter().try_for_each(|all| nodes::write(all, &mut out))?;
         rules::write(now, &mut out)?;
-        self.problems(width, &mut out)?;
         let text = String::from_utf8_lossy(&out);
         let cut = |line: &str| line.chars().take(width).chain(['\n']).collect::<String>();
         Ok(text.lines().map(cut).collect())
@@ -183,7 +184,8 @@ impl StatusDelta<'_> {
         table(&headers, &rows, out)
     }
 
-    fn destinations(&self, out: &mut Vec<u8>) -> io::Result<()> {
+    /// Details that do not fit into their column are wrapped below the table, because the cause is at their end.
+    fn destinations(&self, width: usize, out: &mut Vec<u8>) -> io::Result<()> {
         let row = |to: &DestinationStatus| {
             let sent = |status: &StatusResponse| {
                 let same = status.destinations.iter().find(|one| one.kind == to.kind && one.name == to.name);
@@ -200,13 +202,7 @@ impl StatusDelta<'_> {
                 waiting.records.to_string(),
                 size(waiting.bytes),
                 age(waiting.oldest_age_s),
-                match &to.last_error {
-                    // Older gateways send no summary.
-                    Some(error) if to.summary.is_empty() => {
-                        format!("{} ago: {}", self.time_since(error.at_ms), printable(&error.text, TEXT_CHARS))
-                    }
-                    _ => printable(&to.summary, SUMMARY_CHARS),
-                },
+                self.details(to),
             ]
         };
         let rows: Vec<_> = self.now.destinations.iter().map(row).collect();
@@ -221,69 +217,29 @@ impl StatusDelta<'_> {
             ("OLDEST", right),
             ("DETAILS", left),
         ];
-        table(&headers, &rows, out)
-    }
+        let mut whole = Vec::new();
+        table(&headers, &rows, &mut whole)?;
+        if String::from_utf8_lossy(&whole).lines().all(|line| line.chars().count() <= width) {
+            return out.write_all(&whole);
+        }
 
-    /// Prints each destination's problems with their remedies. Lines are wrapped at `width` instead of truncated,
-    /// because the cause is at the end.
-    fn problems(&self, width: usize, out: &mut Vec<u8>) -> io::Result<()> {
-        let mut lines = self.now.nodes.as_ref().map(nodes::problems).unwrap_or_default();
+        table(&headers[..headers.len() - 1], &rows, out)?;
         for to in &self.now.destinations {
-            let name = label(to);
-            let of = |from: &str| match printable(from, TEXT_CHARS) {
-                from if from.is_empty() => from,
-                from => format!(" from {from}"),
-            };
-            if let Some(refusal) = &to.refusal {
-                lines.push(format!("{name} refuses all requests: {}", printable(&refusal.text, REFUSAL_CHARS)));
-                lines.push("Its records stay in the WAL. Check its URL, credentials and TLS settings.".to_owned());
-            }
-            if to.quarantine_full {
-                lines.push(format!(
-                    "{name} has stopped because the quarantine is full; fix the cause of the rejections, then run: \
-                     gateway wal quarantine replay"
-                ));
-            }
-            if let Some(suspects) = to.suspects.as_ref().filter(|suspects| suspects.others_accepted) {
-                lines.push(format!(
-                    "{name} fails on records{}; to quarantine them, run: gateway wal set-aside {name}",
-                    of(&suspects.from)
-                ));
-            }
-            if to.has_matched_nothing {
-                lines.push(format!(
-                    "The `where` of {name} has matched none of {}.",
-                    counted(to.totals.unwanted, "record")
-                ));
-            }
-            for one in &to.rejections {
-                lines.push(format!(
-                    "{name} rejected {} ({}), most recently{} {} ago: {}",
-                    counted(one.records, "record"),
-                    printable(&one.reason, 32),
-                    of(&one.from),
-                    self.time_since(one.at_ms),
-                    printable(&one.text, TEXT_CHARS)
-                ));
-            }
-        }
-        for rule in &self.now.rules {
-            let Some(failure) = &rule.failure else { continue };
-            lines.push(format!(
-                "Stage {} failed in {}",
-                printable(&rule.name, TEXT_CHARS),
-                printable(failure, REFUSAL_CHARS)
-            ));
-        }
-        if !lines.is_empty() {
-            writeln!(out)?;
-        }
-        for line in lines {
-            for part in line.chars().collect::<Vec<char>>().chunks(width.max(1)) {
-                writeln!(out, "{}", String::from_iter(part))?;
-            }
+            write!(out, "{}", wrapped("", &format!("{}: {}", label(to), self.details(to)), width))?;
         }
         Ok(())
+    }
+
+    fn details(&self, to: &DestinationStatus) -> String {
+        let mut details = match &to.last_error {
+            // Older gateways send no summary.
+            Some(error) if to.summary.is_empty() => format!("{} ago: {}", self.time_since(error.at_ms), error.text),
+            _ => to.summary.clone(),
+        };
+        if to.has_matched_nothing {
+            details += &format!("; its `where` has matched none of {}", counted(to.totals.unwanted, "record"));
+        }
+        printable(&details, usize::MAX)
     }
 }
 
@@ -308,6 +264,7 @@ fn per_second(rate: Option<f64>) -> String {
 mod tests {
     use super::*;
     use serde_json::json;
+    use telemetry::problems::{Finding, Kind};
 
     /// Parses a status that lacks fields, as an older gateway's does, and has unknown ones, as a newer gateway's does.
     fn status(now_ms: u64, started_ms: u64, accepted: u64, sent: u64) -> StatusResponse {
@@ -342,6 +299,7 @@ mod tests {
         let document = delta(Some(&before), &now).document(usize::MAX).expect("writing to a Vec cannot fail");
         let expected = "\
 n1, version 0.1.0, up 1 min 32 s; 1.0 MiB of 8.0 GiB on disk; ready
+This version of the gateway has no list of problems.
 
 SIGNAL       IN/S  REFUSED/S  DROPPED/S     SIZE  FULL
 logs         1000         10        100  2.0 KiB  13 %
@@ -355,37 +313,21 @@ loki/logs    retrying        0.5        7  1.5 KiB  1 min 1 s  5 s ago: 503 [2J 
     }
 
     #[test]
-    fn rejected_and_failing_records_are_listed_with_the_remedy() {
+    fn the_problems_come_first_and_no_error_is_cut_on_a_narrow_terminal() {
+        let error = "http://loki.example:3100/loki/api/v1/push: cannot connect to the address: connection refused";
         let mut now = status(102_000, 10_000, 3000, 11);
-        let to = &mut now.destinations[0];
-        to.summary = "retrying 1 record from shop/cart while others are accepted: HTTP 500".into();
-        let from = "shop/cart".into();
-        to.suspects = Some(api::Suspects { records: 1, from, others_accepted: true, ..Default::default() });
-        let reason = "refused".into();
-        let from = "{a=\"b\"}".into();
-        let text = "too old".into();
-        to.rejections = vec![api::Rejection { reason, records: 41, from, text, at_ms: 97_000 }];
-        let document = delta(None, &now).document(usize::MAX).expect("writing to a Vec cannot fail");
-        for line in [
-            "1 min 1 s  retrying 1 record from shop/cart while others are accepted: HTTP 500\n",
-            "loki/logs fails on records from shop/cart; to quarantine them, run: gateway wal set-aside loki/logs\n",
-            "loki/logs rejected 41 records (refused), most recently from {a=\"b\"} 5 s ago: too old\n",
-        ] {
-            assert!(document.contains(line), "{document}");
-        }
-    }
+        now.destinations[0].summary = format!("down for 7 min: {error}");
+        let finding = Finding::new(Kind::DestinationDown, "loki/logs", error, "Restore it.").since(97_000);
+        now.problems = Some(api::ProblemList { problems: vec![finding.problem], ..Default::default() });
 
-    #[test]
-    fn a_refusal_and_a_full_quarantine_are_shown_in_full_on_a_narrow_terminal() {
-        let text = "HTTP 400 from http://loki.example:3100/loki/api/v1/push: plain HTTP request was sent to HTTPS port";
-        let mut now = status(102_000, 10_000, 3000, 11);
-        let shown = |now: &StatusResponse| delta(None, now).document(80).expect("writing to a Vec cannot fail");
-        now.destinations[0].refusal = Some(api::Refusal { text: text.into(), ..Default::default() });
-        let document = shown(&now);
-        assert!(document.contains("loki/logs    refused"), "{document}");
-        assert!(document.replace('\n', "").contains(text), "{document}");
-        now.destinations[0].quarantine_full = true;
-        assert!(shown(&now).replace('\n', "").contains("gateway wal quarantine replay"));
+        let document = delta(None, &now).document(80).expect("writing to a Vec cannot fail");
+        let joined = document.replace("\n  ", " ");
+        assert!(document.lines().all(|line| line.chars().count() <= 80), "{document}");
+        assert!(
+            joined.contains(&format!("1 problem.\n! loki/logs: {error} (for 5 s). Restore it.\n\nSIGNAL")),
+            "{joined}"
+        );
+        assert!(joined.contains(&format!("\nloki/logs: down for 7 min: {error}\n")), "{joined}");
     }
 
     #[test]

@@ -289,7 +289,7 @@ impl SimCluster {
         member.orphans.tick(now, now.as_millis() as u64, ORPHANED_AFTER);
         if now >= member.reported_at + REPORT_EVERY && self.bug != InjectedBug::NoBacklogReport {
             member.reported_at = now;
-            let relayed = member.orphans.take_relayed();
+            let relayed = member.orphans.take_relayed(1);
             let reports = [vec![self.own_report(at, now.as_millis() as u64)], relayed].concat();
             self.world.with(at, |node, _| node.report_backlogs(&reports));
         }

@@ -395,6 +395,7 @@ async fn serving(fixture: &mut TestGateway, http: &str, send: &str) -> (Storage,
     let config = Arc::new(loaded.config.clone());
     let tls = config.http.tls.as_ref().map(|files| net::tls::Server::load(files, &[net::tls::ALPN_HTTP1]).unwrap());
     let cluster = Cluster::alone("n1", config.http.listen);
+    let orphans = peers::leave::OrphanedLogs::open(&config.storage.path, std::time::Duration::MAX);
     let admin = Admin::new(admin::AdminContext {
         pods: Default::default(),
         telemetry: telemetry.clone(),
@@ -404,6 +405,7 @@ async fn serving(fixture: &mut TestGateway, http: &str, send: &str) -> (Storage,
             Budget::new(1 << 20),
             Default::default(),
             cluster.clone(),
+            orphans.clone(),
         )),
         view: None,
         searcher: Default::default(),
@@ -411,6 +413,7 @@ async fn serving(fixture: &mut TestGateway, http: &str, send: &str) -> (Storage,
         targets: Default::default(),
         cluster,
         queries: Default::default(),
+        orphans,
         wal: Arc::new(StoreAdmin::new(storage.clone(), Arc::new(ArcSwap::new(config.clone())), telemetry.clone())),
         node: NodeInfo::default(),
         reloads: ReloadHandle::new(Default::default()).0,

@@ -1,0 +1,101 @@
+//! Turns each increase of a counter of losses or failures into an event of the list of problems.
+//!
+//! A drop by a rule that is not in [`INTENDED`] is a loss, so a new rule cannot lose records in silence.
+
+use model::signal::Signal;
+use std::collections::HashMap;
+use telemetry::problems::{EVENT_LIFETIME, Finding, Kind, LOSS_LIFETIME, Unit};
+use telemetry::{StatusSnapshot, Telemetry};
+
+/// The rules that drop only what the operator has asked to drop, or what the backend already has.
+const INTENDED: [&str; 8] = [
+    store::INTAKE_OFF,
+    "series_not_otlp",
+    "write_relabel",
+    "native_histograms_off",
+    "not_newer",
+    store::DISCARDED,
+    "forget",
+    "purged",
+];
+
+/// The last value of each counter, by the kind and cause of its problem.
+#[derive(Default)]
+pub(super) struct Counters(HashMap<(Kind, String), u64>);
+
+impl Counters {
+    pub(super) fn note_increases(&mut self, telemetry: &Telemetry, snapshot: &StatusSnapshot) {
+        let before = std::mem::take(&mut self.0);
+        for (finding, total) in totals(telemetry, snapshot) {
+            let key = (finding.kind, finding.problem.cause.clone());
+            // The counters of a destination begin again if a reload changes it.
+            let increase = total.checked_sub(before.get(&key).copied().unwrap_or(0)).unwrap_or(total);
+            self.0.insert(key, total);
+            if increase == 0 {
+                continue;
+            }
+
+            let (unit, lifetime) = match finding.kind {
+                Kind::StageFailing => (Unit::RecordsAffected, EVENT_LIFETIME),
+                Kind::RecordsUnaccounted => (Unit::RecordsAffected, LOSS_LIFETIME),
+                _ => (Unit::RecordsLost, LOSS_LIFETIME),
+            };
+            telemetry.problems().note(finding.costing(increase, unit), lifetime);
+        }
+    }
+}
+
+/// Returns the counters that are not zero, each with the finding for its increase.
+fn totals(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<(Finding, u64)> {
+    let mut totals = Vec::new();
+    for ((signal, rule), records) in telemetry.dropped_before_delivery() {
+        totals.extend(dropped(signal.name(), signal, &rule, records));
+    }
+
+    for destination in snapshot.backends() {
+        let name = destination.info.label();
+        for ledger in &destination.ledgers {
+            for (rule, records) in &ledger.dropped {
+                totals.extend(dropped(&name, ledger.signal, rule, *records));
+            }
+        }
+        let unaccounted = destination.totals().unaccounted;
+        if unaccounted > 0 {
+            let text = "delivery has lost track of some records, and has quarantined them";
+            let remedy = "Run `gateway wal quarantine replay`, and report this fault.";
+            totals.push((Finding::new(Kind::RecordsUnaccounted, name, text, remedy), unaccounted));
+        }
+    }
+
+    for ((log, damage), count) in telemetry.damage() {
+        let text = format!("a part of it cannot be read ({})", damage.replace('_', " "));
+        let remedy = "Run `gateway wal verify` to list the affected records, and check the disk.";
+        let finding = Finding::new(Kind::WalDamaged, format!("the {log} WAL"), text, remedy);
+        totals.push((finding.caused_by(format!("{log} {damage}")), count));
+    }
+
+    // A line that is not in the format of `parse` is ordinary, and is kept.
+    for rule in telemetry.rules().into_iter().filter(|rule| rule.action != "parse") {
+        if let Some(failure) = rule.failure {
+            let subject = format!("the stage {}", rule.name);
+            let remedy = "Correct the stage, or narrow its `where`.";
+            totals.push((
+                Finding::new(Kind::StageFailing, subject, format!("it has failed in {failure}"), remedy),
+                rule.counts.failed,
+            ));
+        }
+    }
+    totals
+}
+
+fn dropped(subject: &str, signal: Signal, rule: &str, records: u64) -> Option<(Finding, u64)> {
+    if records == 0 || INTENDED.contains(&rule) {
+        return None;
+    }
+    let remedy = match rule {
+        store::AT_MOST | store::MAX_AGE => "Find out why the destination is behind, or raise that limit.",
+        _ => "The runbook of the alert DataDropped explains each rule.",
+    };
+    let finding = Finding::new(Kind::RecordsDropped, subject, format!("{signal} were dropped by `{rule}`"), remedy);
+    Some((finding.caused_by(format!("{subject} {signal} {rule}")), records))
+}

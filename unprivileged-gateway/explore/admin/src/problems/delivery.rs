@@ -1,0 +1,179 @@
+//! Reports the WALs that refuse records, and the destinations that do not get theirs.
+
+use std::time::Duration;
+use telemetry::problems::{Finding, Kind, Observations, Unit};
+use telemetry::{Condition, DestinationState, DestinationStatus, LogStatus, QUARANTINE, StatusSnapshot};
+
+/// A shorter failure is an ordinary retry. An edge needs longer to find another member of its core.
+const DOWN_AFTER_MS: u64 = 10_000;
+const CORE_DOWN_AFTER_MS: u64 = 30_000;
+/// A backlog that is older than this and the allowed delay is not just waiting for its batch.
+const BEHIND_AFTER: Duration = Duration::from_secs(30);
+/// The backlog of a restart or a hand-over is old, but is normally delivered within this time.
+const CATCHING_UP: Duration = Duration::from_secs(10);
+/// A WAL is at risk if it will refuse records within this time.
+const FULL_SOON_S: f64 = 600.0;
+
+pub(super) fn observe(snapshot: &StatusSnapshot, max_delay: Duration, now_ms: u64, observed: &mut Observations) {
+    for log in snapshot.logs.iter().filter(|log| log.served) {
+        observed.findings.extend(of_wal(log, snapshot));
+    }
+    for destination in snapshot.backends() {
+        let waiting = destination.totals().waiting.records;
+        if waiting > 0 {
+            observed.findings.extend(of_destination(destination, waiting, max_delay, now_ms));
+        }
+    }
+    observed.findings.extend(of_quarantine(snapshot));
+}
+
+fn of_wal(log: &LogStatus, snapshot: &StatusSnapshot) -> Option<Finding> {
+    let subject = format!("the {} WAL in {}", log.name, snapshot.storage.path);
+    if let Some(why) = &log.closed {
+        let text = format!("it is closed, so new records are refused: {why}");
+        let remedy = "Free up or repair the disk. The WAL reopens by itself, and its records are still delivered.";
+        return Some(Finding::new(Kind::WalClosed, subject, text, remedy).caused_by("closed"));
+    }
+    if log.name == QUARANTINE {
+        return None;
+    }
+
+    let remedy = "Restore the destination that has a backlog, or raise `storage.max`.";
+    let percent = log.fill * 100.0;
+    if log.fill >= store::PUSH_REFUSED_FROM {
+        let text = format!("it is {percent:.0} % full, so new records are refused");
+        return Some(Finding::new(Kind::WalFull, subject, text, remedy));
+    }
+
+    let free_bytes = (store::PUSH_REFUSED_FROM - log.fill) * log.capacity_bytes as f64;
+    let seconds = free_bytes / stalled_bytes_per_s(log, snapshot);
+    if seconds >= FULL_SOON_S || seconds.is_nan() {
+        return None;
+    }
+    let text =
+        format!("it is {percent:.0} % full, and will refuse new records in about {:.0} min", (seconds / 60.0).ceil());
+    Some(Finding::new(Kind::WalFilling, subject, text, remedy))
+}
+
+/// Returns the mean rate at which the backlog of a destination that accepts nothing has grown.
+fn stalled_bytes_per_s(log: &LogStatus, snapshot: &StatusSnapshot) -> f64 {
+    let is_stalled = |to: &&DestinationStatus| !matches!(to.state, DestinationState::Ok | DestinationState::Idle);
+    let ledgers = snapshot.backends().filter(is_stalled).flat_map(|to| &to.ledgers);
+    let backlogs = ledgers.filter(|ledger| ledger.signal.name() == log.name).map(|ledger| ledger.waiting);
+    let lasting = backlogs.filter(|waiting| waiting.oldest_age_s * 1e3 >= DOWN_AFTER_MS as f64);
+    lasting.map(|waiting| waiting.bytes as f64 / waiting.oldest_age_s).fold(0.0, f64::max)
+}
+
+/// Returns why a destination has a backlog, unless that is normal.
+fn of_destination(to: &DestinationStatus, waiting: u64, max_delay: Duration, now_ms: u64) -> Vec<Finding> {
+    if let Some(finding) = needs_operator(to) {
+        return vec![finding.costing(waiting, Unit::RecordsWaiting)];
+    }
+    let partial = partial_failures(to);
+    if !partial.is_empty() {
+        return partial;
+    }
+    let finding = outage(to, now_ms).or_else(|| lag(to, max_delay));
+    finding.map(|finding| finding.costing(waiting, Unit::RecordsWaiting)).into_iter().collect()
+}
+
+fn needs_operator(to: &DestinationStatus) -> Option<Finding> {
+    let name = to.info.label();
+    if to.state == DestinationState::Removed {
+        let remedy = format!("Configure it again, or run `gateway wal forget {name}`.");
+        return Some(Finding::new(
+            Kind::DestinationRemoved,
+            name,
+            "it is no longer configured, but has a backlog",
+            remedy,
+        ));
+    }
+    if to.condition.is_quarantine_full {
+        let remedy = "Fix the cause of the rejections, and then run `gateway wal quarantine replay`.";
+        return Some(Finding::new(
+            Kind::QuarantineFull,
+            name,
+            "it has stopped, because the quarantine is full",
+            remedy,
+        ));
+    }
+
+    let refusal = to.condition.refusal.as_ref()?;
+    let signals: Vec<&str> = refusal.signals.iter().map(|signal| signal.name()).collect();
+    let what = if signals.len() < to.info.signals.len() { signals.join(" and ") } else { "requests".to_owned() };
+    let text = format!("it refuses all {what}: {}", refusal.text);
+    let remedy = "Check its URL, credentials and TLS settings. Its records stay in the WAL.";
+    Some(Finding::new(Kind::DestinationRefuses, name, text, remedy).since(refusal.since_ms))
+}
+
+/// Returns the tenants and the records on which a destination fails while it accepts others.
+fn partial_failures(to: &DestinationStatus) -> Vec<Finding> {
+    let name = to.info.label();
+    let mut findings = Vec::new();
+    for tenant in &to.condition.failing_tenants {
+        let subject = format!("the tenant {} of {name}", tenant.name);
+        let text = format!("its requests fail while others are accepted: {}", tenant.text);
+        let remedy = "Repair the tenant at the backend. Its records stay in the WAL.";
+        let finding = Finding::new(Kind::TenantFailing, subject, text, remedy).caused_by(&name).since(tenant.since_ms);
+        findings.push(finding.costing(tenant.records, Unit::RecordsWaiting));
+    }
+
+    if let Some(suspects) = to.condition.suspects.as_ref().filter(|suspects| suspects.others_accepted) {
+        let text = format!("it fails on records{} while it accepts others: {}", from(&suspects.from), suspects.text);
+        let remedy = format!("To quarantine them, run `gateway wal set-aside {name}`.");
+        let finding = Finding::new(Kind::RecordsFailing, name, text, remedy).since(suspects.since_ms);
+        findings.push(finding.costing(suspects.records, Unit::RecordsWaiting));
+    }
+    findings
+}
+
+fn outage(to: &DestinationStatus, now_ms: u64) -> Option<Finding> {
+    let Condition { failing_since_ms, limited, .. } = &to.condition;
+    let since_ms = (*failing_since_ms)?;
+    let (after_ms, remedy) = match to.info.kind.as_str() {
+        "edge" => (CORE_DOWN_AFTER_MS, "Check the core and the network to it. The records stay in the WAL."),
+        _ => (DOWN_AFTER_MS, "Restore the backend, or correct its URL. Its records stay in the WAL."),
+    };
+    if to.state != DestinationState::Retrying || !limited.is_empty() || now_ms.saturating_sub(since_ms) < after_ms {
+        return None;
+    }
+
+    let error = to.last_error.as_ref().map_or("no response", |error| &error.text);
+    Some(Finding::new(Kind::DestinationDown, to.info.label(), format!("it is down: {error}"), remedy).since(since_ms))
+}
+
+fn lag(to: &DestinationStatus, max_delay: Duration) -> Option<Finding> {
+    let oldest_s = to.totals().waiting.oldest_age_s;
+    if oldest_s < (BEHIND_AFTER + max_delay).as_secs_f64() {
+        return None;
+    }
+
+    let mut text = format!("delivery is {} behind", crate::summary::age(oldest_s));
+    let mut remedy = "If that does not shrink, give the backend or this gateway more resources.";
+    if let Some(stream) = to.condition.limited.first() {
+        text += &format!(", because the backend limits the rate of streams such as {stream}");
+        remedy = "Raise the backend's limit, or send less to those streams.";
+    }
+    Some(Finding::new(Kind::DestinationBehind, to.info.label(), text, remedy).after(CATCHING_UP))
+}
+
+fn of_quarantine(snapshot: &StatusSnapshot) -> Option<Finding> {
+    if snapshot.in_quarantine == 0 {
+        return None;
+    }
+    let rejections = snapshot.backends().flat_map(|to| to.condition.rejections.values().map(move |it| (to, it)));
+    let (subject, text) = match rejections.max_by_key(|(_, rejection)| rejection.at_ms) {
+        Some((to, newest)) => {
+            (to.info.label(), format!("it has rejected records{}: {}", from(&newest.from), newest.text))
+        }
+        None => ("the quarantine".to_owned(), "it has records that a backend has rejected".to_owned()),
+    };
+
+    let remedy = "Fix the cause and run `gateway wal quarantine replay`, or purge the records.";
+    let finding = Finding::new(Kind::RecordsQuarantined, subject, text, remedy);
+    Some(finding.costing(snapshot.in_quarantine, Unit::RecordsWaiting))
+}
+
+fn from(source: &str) -> String {
+    if source.is_empty() { String::new() } else { format!(" from {source}") }
+}

@@ -1,0 +1,81 @@
+//! Checks that the files of a journal can be read. The reader and `gateway check` both use it.
+//!
+//! journalctl follows the files that it can open and omits the others without an error. So a user who may read only
+//! their own journal, or a directory without any, would look like a quiet machine.
+
+use config::Journal;
+use std::fs::File;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+/// The directories of the machine's own journal. Each has a subdirectory for each machine.
+const SYSTEM_DIRECTORIES: [&str; 2] = ["/var/log/journal", "/run/log/journal"];
+/// The maximum number of entries of one directory that are examined.
+const ENTRIES_MAX: usize = 1_000;
+
+#[derive(Debug, thiserror::Error)]
+pub enum AccessError {
+    #[error("cannot read {}: {source}", path.display())]
+    Unreadable { path: PathBuf, source: io::Error },
+    #[error("there are no journal files in {0}")]
+    Empty(String),
+}
+
+impl AccessError {
+    pub fn remedy(&self) -> &'static str {
+        match self {
+            AccessError::Unreadable { source, .. } if source.kind() == ErrorKind::PermissionDenied => {
+                "Add the gateway's user to the group of the files, usually systemd-journal, and restart the gateway."
+            }
+            _ => "Check the journal's `directory`, and that it is mounted and journald writes to it.",
+        }
+    }
+}
+
+pub fn check(journal: &Journal) -> Result<(), AccessError> {
+    let directories = match &journal.directory {
+        Some(directory) => vec![directory.as_path()],
+        None => SYSTEM_DIRECTORIES.iter().map(Path::new).filter(|directory| directory.exists()).collect(),
+    };
+
+    let mut files = 0;
+    for directory in directories {
+        for path in entries(directory)? {
+            let paths = if path.is_dir() { entries(&path)? } else { vec![path] };
+            for path in paths.iter().filter(|path| is_active_file(path)) {
+                open(path)?;
+            }
+            files += paths.iter().filter(|path| path.extension().is_some_and(|it| it == "journal")).count();
+        }
+    }
+    if files > 0 {
+        return Ok(());
+    }
+    let named = journal.directory.as_ref().map(|directory| directory.display().to_string());
+    Err(AccessError::Empty(named.unwrap_or_else(|| SYSTEM_DIRECTORIES.join(" or "))))
+}
+
+fn entries(directory: &Path) -> Result<Vec<PathBuf>, AccessError> {
+    let unreadable = |source| AccessError::Unreadable { path: directory.to_owned(), source };
+    let mut paths = Vec::new();
+    for entry in std::fs::read_dir(directory).map_err(unreadable)?.take(ENTRIES_MAX) {
+        paths.push(entry.map_err(unreadable)?.path());
+    }
+    Ok(paths)
+}
+
+/// An archived file has an `@` in its name.
+fn is_active_file(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    name.ends_with(".journal") && !name.contains('@')
+}
+
+fn open(path: &Path) -> Result<(), AccessError> {
+    match File::open(path) {
+        // journald may have archived the file since it was listed.
+        Err(source) if source.kind() != ErrorKind::NotFound => {
+            Err(AccessError::Unreadable { path: path.into(), source })
+        }
+        _ => Ok(()),
+    }
+}
