@@ -88,7 +88,7 @@ fi
 
 as_probe=(setpriv --reuid="$probe_uid" --regid="$probe_uid" --groups="0${adm:+,$adm}" --no-new-privs)
 
-# Nobody has asked for these files, so those that the probe cannot read are left out instead of being listed as problems.
+# Nobody has asked for these files, so those that the probe cannot read are excluded, and are no problem.
 files=()
 for pattern in '/var/log/*.log' /var/log/syslog /var/log/messages; do
     compgen -G "$pattern" >/dev/null && files+=(--files "system=$pattern")

@@ -47,7 +47,7 @@ pub struct OpenFile {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SkippedPaths {
     pub set: String,
-    /// `missing_directory`, `no_match`, or a `reason` of `bulkhead_probe_files_refused_total`.
+    /// `missing_directory`, `no_match`, `position_not_saved`, or a `reason` of `bulkhead_probe_files_refused_total`.
     pub reason: String,
     /// What has happened, phrased to follow a path.
     pub text: String,

@@ -298,6 +298,13 @@ impl LogRoot {
         stays.then(|| join(dir, beneath.as_os_str().as_bytes()))
     }
 
+    fn exclusion_advice(&self) -> String {
+        format!(
+            "skip it with --exclude {}=PATTERN, or with `exclude` in the probe's file",
+            self.set().unwrap_or(super::PODS)
+        )
+    }
+
     /// Returns advice for the operator about a refused path.
     pub(super) fn remedy(&self, path: &[u8], why: Refusal) -> String {
         match why {
@@ -309,7 +316,7 @@ impl LogRoot {
                      such as /var/lib/docker/containers, with --link-root"
                 ),
                 Some((_, target)) => {
-                    format!("this symlink is not followed; use its target {target:?} in a --files pattern")
+                    format!("this symlink is not followed; exclude it, and use {target:?} in a --files pattern")
                 }
                 None => {
                     "the path contains a symlink, which is not followed; use its target in a --files pattern".into()
@@ -320,7 +327,7 @@ impl LogRoot {
                  narrow the pattern or remove old files"
             ),
             Refusal::TooDeep => format!("only {DEPTH_MAX} levels of directories are searched; add a longer pattern"),
-            Refusal::Binary => "skip it with --exclude".into(),
+            Refusal::Binary => self.exclusion_advice(),
             Refusal::Hung => "check the server of the file system; reading continues when it responds".into(),
             Refusal::Compression => {
                 "only gzip compression is supported; rotate with gzip, or exclude these files from the pattern".into()
@@ -328,9 +335,10 @@ impl LogRoot {
             Refusal::Denied => "grant read permission to the probe's user or one of its groups".into(),
             Refusal::HardLink => "remove the other links, or keep the program that makes them from doing so".into(),
             Refusal::Fifo | Refusal::Socket | Refusal::Device | Refusal::Directory => {
-                "narrow the pattern, or skip the path with --exclude".into()
+                format!("narrow the pattern, or {}", self.exclusion_advice())
             }
             Refusal::Unreadable => "see the probe's process log for the error, and check the disk".into(),
+            Refusal::Unsaved => "make the probe's state directory writable, and free space on its disk".into(),
             Refusal::Other => "the probe retries every few seconds; check the open file limit and the disk".into(),
         }
     }

@@ -47,6 +47,8 @@ pub(super) enum Refusal {
     TooMany(usize),
     /// Reading the open file has failed.
     Unreadable,
+    /// The file was rewritten, and its new position cannot be saved.
+    Unsaved,
     /// The file disappeared, or the system returned another error.
     Other,
 }
@@ -69,6 +71,7 @@ impl Refusal {
             Refusal::TooDeep => "too_deep",
             Refusal::TooMany(_) => "too_many",
             Refusal::Unreadable => "unreadable",
+            Refusal::Unsaved => "position_not_saved",
             Refusal::Other => "other",
         }
     }
@@ -87,6 +90,7 @@ impl Refusal {
             Refusal::TooDeep => "it is nested too deeply",
             Refusal::TooMany(_) => "it has too many entries",
             Refusal::Unreadable => "reading it has failed",
+            Refusal::Unsaved => "its position cannot be saved",
             Refusal::Other => "it cannot be opened",
         }
     }

@@ -68,6 +68,8 @@ async fn a_refused_sender_is_listed_by_the_api_and_the_commands_and_the_gateway_
     let gateway = setup.start();
     assert_eq!(post(&setup, "/v1/logs", &[]), 200);
     assert_eq!(http::get(setup.otlp_http, "/favicon.ico").expect("send the HTTP request").status / 100, 4);
+    assert_eq!(post(&setup, "/grpc.health.v1.Health/Check", &[]), 404);
+    assert_eq!(http::request(setup.otlp_http, "OPTIONS", "/", &[], b"").expect("send the HTTP request").status, 404);
     assert_eq!(setup.run_ok(&["problems"]), "No problems.\n");
 
     let browser = [("origin", "https://shop.example"), ("user-agent", "Mozilla/5.0 <b>\u{9b}2J")];
@@ -79,7 +81,7 @@ async fn a_refused_sender_is_listed_by_the_api_and_the_commands_and_the_gateway_
 
     let refused = wait_for_problem(&setup, "sender_refused", "Mozilla");
     assert_eq!(refused["subject"], "127.0.0.1 (Mozilla/5.0 <b> 2J, to /v1/traces)");
-    assert!(text(&refused, "text").contains("403"), "{refused}");
+    assert!(text(&refused, "text").contains("403: the origin https://shop.example is not"), "{refused}");
     assert!(text(&wait_for_problem(&setup, "sender_refused", "pyroscope-rs"), "text").contains("404"));
     eventually("the handshake is listed", TIMEOUT, || all(&setup).iter().any(|it| text(it, "text").contains("TLS")));
 
@@ -90,6 +92,14 @@ async fn a_refused_sender_is_listed_by_the_api_and_the_commands_and_the_gateway_
     }
     assert_eq!(setup.metric("bulkhead_problems", "kind=\"sender_refused\""), Some(3.0));
     assert!(gateway.ready());
+
+    let headers = [("content-type", "application/json"), ("user-agent", "twice")];
+    http::request(setup.otlp_http, "POST", "/v1/logs", &headers, b"\"hunter2\"").expect("send the HTTP request");
+    wait_for_problem(&setup, "sender_refused", "twice");
+    assert!(!get(&setup, "problems").to_string().contains("hunter2"), "a body or a query is quoted");
+
+    http::request(setup.http, "POST", "/api/v1/write", &[], b"").expect("send the HTTP request");
+    assert!(text(&wait_for_problem(&setup, "sender_refused", "/api/v1/write"), "text").contains("web UI"));
 }
 
 #[tokio::test]
@@ -129,6 +139,8 @@ async fn files_that_are_not_read_are_listed_until_they_are_mended() {
         probe.arguments.extend(["--files".into(), format!("{set}={}/*.log", directory.display())]);
     }
     probe.arguments.extend(["--exclude".into(), "app=debug*".into()]);
+    write_with_mode(&probe.dir.join("quiet/app.log.1.gz"), "", 0o644);
+    probe.arguments.extend(["--files".into(), format!("quiet={}/quiet/app.log", probe.dir.display())]);
 
     block_in_place(|| {
         let _gateway = setup.start();
@@ -286,4 +298,26 @@ async fn thousands_of_files_and_senders_are_two_entries_and_take_little_memory()
     let growth = gateway.data_memory().0.saturating_sub(before);
     e2e::print_line(&format!("{FILES} files and {SENDERS} senders: a list of {bytes} bytes, {growth} more in memory"));
     assert!(bytes < 5_000 && growth < 8 << 20, "the list has {bytes} bytes, and memory has grown by {growth}");
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_sender_that_keeps_leaving_during_the_tls_handshake_is_listed() {
+    let _guard = shared().await;
+    let mut setup = Setup { extra: "local_view: {}\n".into(), ..Setup::default() };
+    let issued = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("make a certificate");
+    let [cert, key] = ["cert.pem", "key.pem"].map(|name| setup.scratch.path().join(name));
+    write_with_mode(&cert, &issued.cert.pem(), 0o644);
+    write_with_mode(&key, &issued.signing_key.serialize_pem(), 0o600);
+    setup.otlp_more = format!("tls: {{ cert_file: {}, key_file: {} }}", cert.display(), key.display());
+    let _gateway = setup.start();
+
+    let listed = eventually("the sender is listed", TIMEOUT, || {
+        drop(TcpStream::connect(setup.otlp_http).expect("connect as a health check does"));
+        let mut sender = TcpStream::connect(setup.grpc).expect("connect");
+        sender.write_all(b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03").expect("write");
+        drop(sender);
+        Some(all(&setup)).filter(|problems| !problems.is_empty())
+    });
+    assert!(listed.len() == 1 && text(&listed[0], "text").starts_with("otlp/grpc"), "{listed:?}");
 }

@@ -273,11 +273,16 @@ impl OpenFiles {
         let Some(file) = self.open.get(&inode) else { return };
         let path = self.places[file.place].absolute(&file.path);
         tracing::warn!(?path, %error, "cannot read a log file; retrying when it changes or the probe restarts");
-        let why = Refusal::Unreadable;
-        *self.refused.entry(why.name()).or_default() += 1;
+        *self.refused.entry(Refusal::Unreadable.name()).or_default() += 1;
+        self.note_waiting(inode, Refusal::Unreadable, now);
+        self.close_file(inode, ipc::UNREADABLE, false, sink, now);
+    }
+
+    /// Reports an open file that is not read for now.
+    fn note_waiting(&mut self, inode: Inode, why: Refusal, now: Now) {
+        let Some(file) = self.open.get(&inode) else { return };
         let refused = Refused { why, since: now.mono, bytes: file.unread() };
         self.refusals.entry(((file.place, file.path.clone()), why.name())).or_insert(refused);
-        self.close_file(inode, ipc::UNREADABLE, false, sink, now);
     }
 
     /// Records that a file no longer has a name that matches its pattern.

@@ -44,8 +44,8 @@ impl OpenFiles {
         self.refusals.retain(|(name, _), refused| {
             let Some(inode) = self.by_name.get(name) else { return true };
             let has_ended = match (refused.why, self.open.get(inode)) {
-                // These two are found only after the file has been opened.
-                (Refusal::Binary | Refusal::Unreadable, Some(file)) => file.stream.is_some(),
+                // These are found only after the file has been opened.
+                (Refusal::Binary | Refusal::Unreadable | Refusal::Unsaved, Some(file)) => file.stream.is_some(),
                 (Refusal::Unreadable, None) => false,
                 (_, Some(_)) => true,
                 (_, None) => self.closed.get(inode).is_some_and(|closed| closed.key.is_some()),

@@ -234,6 +234,7 @@ impl OpenFiles {
                 if let Err(error) = self.store_new(key, FilePosition { seen: now.wall_s(), ..fresh }) {
                     tracing::error!(%error, "failed to save the read positions; postponing a rewritten log file");
                     self.positions.take(&key);
+                    self.note_waiting(inode, Refusal::Unsaved, now);
                     return None;
                 }
                 self.prepare_new(inode, key, findings);

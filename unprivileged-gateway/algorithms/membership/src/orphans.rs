@@ -209,14 +209,18 @@ impl OrphanedLogs {
         self.entries.get(name).is_some_and(|entry| entry.known.report.records > 0)
     }
 
-    /// Inserts a report. If the list is full, the oldest absent member without a backlog is evicted.
+    /// Inserts a report. If the list is full, the oldest absent member without a backlog is evicted, or for a member
+    /// the oldest disk.
     fn insert(&mut self, report: BacklogReport) {
         if self.entries.len() >= ORPHANS_MAX && !self.entries.contains_key(&report.member) {
             let reports = self.entries.values().map(|entry| &entry.known.report);
             let spare = reports.filter(|report| report.records == 0 && !self.present.contains_key(&report.member));
-            let Some(oldest) = spare.min_by_key(|report| report.incarnation).map(|report| report.member.clone()) else {
-                return;
-            };
+            let mut evicted = spare.min_by_key(|report| report.incarnation);
+            if evicted.is_none() && report.node_of_disk().is_none() {
+                let disks = self.known().map(|known| &known.report).filter(|report| report.node_of_disk().is_some());
+                evicted = disks.min_by_key(|report| report.number);
+            }
+            let Some(oldest) = evicted.map(|report| report.member.clone()) else { return };
             self.entries.remove(&oldest);
             self.corrections.remove(&oldest);
         }
@@ -394,6 +398,16 @@ mod tests {
         assert_eq!(list.take_relayed(1), [disk("d1", 41_000, 7)]);
         assert_eq!(lost_at(&mut list, 40 + LOST_FOR_MS / 1000).len(), 1);
         assert_eq!(lost_at(&mut list, 41 + LOST_FOR_MS / 1000), []);
+    }
+
+    #[test]
+    fn lost_disks_do_not_displace_a_member() {
+        let mut list = OrphanedLogs::default();
+        for n in 0..=ORPHANS_MAX {
+            list.lose_disk(BacklogReport::of_disk(&n.to_string(), "d", 1, 1, 1));
+        }
+        list.receive(report("member", 1, 1, 7));
+        assert!(list.has_backlog("member") && list.known().count() == ORPHANS_MAX);
     }
 
     #[test]

@@ -34,6 +34,9 @@ struct StoredBacklog {
     records: u64,
     bytes: u64,
     since_ms: u64,
+    /// It replaces `records` for a disk, so that an earlier version does not wait for a member of that name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    disk_records: Option<u64>,
     /// See [`BacklogReport::incarnation`].
     #[serde(default)]
     life: u64,
@@ -45,7 +48,8 @@ struct StoredBacklog {
 
 impl From<StoredBacklog> for KnownBacklog {
     fn from(stored: StoredBacklog) -> KnownBacklog {
-        let StoredBacklog { node, records, bytes, since_ms, life, number, is_orphaned } = stored;
+        let StoredBacklog { node, records, bytes, since_ms, disk_records, life, number, is_orphaned } = stored;
+        let records = disk_records.unwrap_or(records);
         let number = number.unwrap_or(BacklogReport::DECLARED);
         let report = BacklogReport { member: node.into(), incarnation: life, number, records, bytes };
         KnownBacklog { report, since_ms, is_orphaned }
@@ -54,9 +58,11 @@ impl From<StoredBacklog> for KnownBacklog {
 
 impl From<&KnownBacklog> for StoredBacklog {
     fn from(KnownBacklog { report, since_ms, is_orphaned }: &KnownBacklog) -> StoredBacklog {
+        let is_disk = report.node_of_disk().is_some();
         StoredBacklog {
             node: report.member.to_string(),
-            records: report.records,
+            records: if is_disk { 0 } else { report.records },
+            disk_records: is_disk.then_some(report.records),
             bytes: report.bytes,
             since_ms: *since_ms,
             life: report.incarnation,
@@ -277,6 +283,8 @@ mod tests {
         }
         assert_eq!(orphans.lost().total, 1);
         assert_eq!(listed(directory.path(), HOUR), [("spot".to_owned(), 4, 814)]);
+        let stored = std::fs::read_to_string(directory.path().join(FILE)).expect("the file is written");
+        assert!(stored.contains("\"records\": 0,"), "an earlier version would report an orphan for ever: {stored}");
 
         let restarted = OrphanedLogs::open(directory.path(), HOUR);
         restarted.follow_fleet(&[node("c", "spot", NodeState::Ok, 0)], unix_ms());

@@ -8,9 +8,10 @@ use crate::nodes::{Gathering, from_json};
 use crate::outages::{OUTAGES_MAX, keep_latest};
 use crate::parameters::Query;
 use crate::{App, problems, status};
-use api::parameters::Scope;
+use api::parameters::{ProblemsParameters, Scope};
 use api::{
-    AllNodes, DestinationStatus, FleetNode, NodeHealth, NodeProblem, NodeState, Problem, ProblemList, StatusResponse,
+    AllNodes, DestinationStatus, FleetNode, NodeHealth, NodeProblem, NodeState, Problem, ProblemList, ProblemsResponse,
+    StatusResponse,
 };
 use axum::extract::State;
 use axum::response::Response;
@@ -61,7 +62,7 @@ impl OtherNodes {
     }
 
     /// Returns the number of all nodes, and their problems.
-    pub(super) fn problems_with(&self, own: ProblemList) -> (u64, ProblemList) {
+    fn problems_with(&self, own: ProblemList) -> (u64, ProblemList) {
         match self.within(SHOWN_FOR) {
             Some(others) => (others.status.count + 1, others.problems_with(own)),
             None => (1, own),
@@ -119,9 +120,10 @@ pub(super) async fn refresh(app: &App) {
         unanswered.extend(others.nodes().into_iter().filter_map(|node| Some((node.name, node.error?))));
     }
 
-    reports.extend(app.parts.telemetry.fleet().nodes(Instant::now()));
-    reports.sort_by_key(|node| node.report_age_ms);
-    for node in reports.into_iter().filter(|node| node.state != NodeState::Silent) {
+    reports.extend(app.parts.telemetry.fleet().heard_with_problems(Instant::now()));
+    // The copy of an edge's report that members exchange has no list.
+    reports.sort_by_key(|node| (node.report.problems.is_none(), node.report_age_ms));
+    for node in reports {
         lists.entry(node.report.name.clone()).or_insert_with(|| reported_list(node));
     }
     let heard: BTreeSet<String> = lists.keys().cloned().collect();
@@ -182,6 +184,22 @@ fn add_node_problems<'a>(
     status.problems.truncate(PROBLEMS_MAX);
 }
 
+/// `/api/v1/problems`
+pub(super) async fn list(
+    State(app): State<Arc<App>>,
+    Query(query): Query<ProblemsParameters>,
+) -> Result<Response, ApiError> {
+    let is_of_all = query.scope != Some(Scope::Node);
+    if is_of_all {
+        refresh(&app).await;
+    }
+    problems::current_snapshot(&app).await?;
+
+    let own = app.parts.telemetry.problems().list();
+    let (nodes, list) = if is_of_all { app.other_nodes.problems_with(own) } else { (1, own) };
+    Ok(json(StatusCode::OK, &ProblemsResponse { now_ms: telemetry::unix_ms(), nodes, list }))
+}
+
 pub(super) async fn part(State(app): State<Arc<App>>, _: Query<()>) -> Result<Response, ApiError> {
     let status = status::status(&app, &problems::current_snapshot(&app).await?);
     let problem = status
@@ -204,7 +222,13 @@ fn brief(problem: &Problem) -> NodeProblem {
 fn list_of_one(node: &str, problem: Option<NodeProblem>) -> ProblemList {
     let mut list = ProblemList::default();
     if let Some(NodeProblem { is_at_risk, text, .. }) = problem {
-        let finding = Finding::new(Kind::NodeFailing, node, text, "Run `gateway top` on that node.").on_node(node);
+        let finding = Finding::new(
+            Kind::NodeFailing,
+            node,
+            text,
+            "Run `gateway problems --local` or `gateway top` on that node.",
+        )
+        .on_node(node);
         list.problems.push(Problem { is_at_risk, since_ms: telemetry::unix_ms(), ..finding.problem });
     }
     list

@@ -230,7 +230,7 @@ fn authorizer(parts: &AdminContext, http: &Http) -> Authorizer {
 fn routes() -> Vec<(&'static str, MethodRouter<Arc<App>>)> {
     vec![
         ("/api/v1/status", get(current_status)),
-        ("/api/v1/problems", get(problems::problems)),
+        ("/api/v1/problems", get(all_nodes::list)),
         (all_nodes::PART_PATH, get(all_nodes::part)),
         ("/api/v1/events", get(events::events)),
         ("/api/v1/history", get(history)),
@@ -472,6 +472,10 @@ async fn guard(State(app): State<Arc<App>>, request: Request, next: Next) -> Res
             "internal error: the request has no connection information",
         ));
     };
+    let senders =
+        receive::listener::RefusedSenders::new(app.parts.telemetry.problems().clone(), app.parts.pods.clone());
+    senders.check_web_ui(connection.peer.ip(), &request);
+
     let decision = app.authorizer.load().authorize(request.method(), request.uri(), request.headers(), connection);
     with_headers(match decision {
         Decision::Pass => {

@@ -6,7 +6,7 @@ deserializable!(
     pub struct ProblemList {
         /// The problems, most urgent first.
         pub problems: Vec<Problem>,
-        /// The number of further problems, for which the list has no room.
+        /// The minimum number of further problems, for which the list has no room.
         pub omitted: u64,
         /// What is collected, compared with what Kubernetes says exists.
         pub coverage: Vec<Coverage>,

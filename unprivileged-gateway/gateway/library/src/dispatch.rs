@@ -84,7 +84,12 @@ pub fn main(before_serving: fn()) -> ExitCode {
             Ok(loaded) => {
                 exit_code(commands::problems::run(&loaded.config, &scope, format, &mut stdout(), &mut stderr()))
             }
-            Err(code) => code,
+            Err(code) => {
+                eprintln!(
+                    "help: to ask a gateway that runs with its previous configuration, pass --http and --storage"
+                );
+                code
+            }
         },
         Invocation::Top { request, refresh } => match locate(&request) {
             Ok(loaded) => exit_code(commands::top::run(&loaded.config, refresh, &mut io::stdout(), &mut stderr())),

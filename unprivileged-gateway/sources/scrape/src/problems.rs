@@ -2,6 +2,7 @@
 
 use crate::{ActiveTarget, LastScrape, Targets};
 use discovery::{Job, Target};
+use pods::PodIndex;
 use std::time::Duration;
 use telemetry::problems::{Counted, EVENT_LIFETIME, Finding, Kind, Observations, Tally};
 
@@ -18,7 +19,7 @@ const LISTED: [&str; 3] = ["static/", "files/", "http/"];
 
 impl Targets {
     /// `is_node_agent` says that this gateway discovers only the pods of its own node, or scrapes only those.
-    pub fn observe(&self, is_node_agent: bool, observed: &mut Observations) {
+    pub fn observe(&self, is_node_agent: bool, pods: &PodIndex, observed: &mut Observations) {
         let mut monitors = Tally::default();
         for job in self.jobs().values() {
             observe_job(job, observed);
@@ -32,7 +33,7 @@ impl Targets {
         observed.coverage.push(Counted::Monitors.coverage(monitors, true));
 
         for active in self.watched() {
-            observe_target(&active, &active.last(), observed);
+            observe_target(&active, &active.last(), pods, observed);
         }
     }
 }
@@ -74,7 +75,7 @@ fn count_monitor(job: &Job, tally: &mut Tally) {
     }
 }
 
-fn observe_target(active: &ActiveTarget, last: &LastScrape, observed: &mut Observations) {
+fn observe_target(active: &ActiveTarget, last: &LastScrape, pods: &PodIndex, observed: &mut Observations) {
     let job = &active.job;
     if let Some(why) = &last.skipped {
         let remedy = "Give the gateway more CPU time, memory or WAL space, or scrape less often.";
@@ -86,11 +87,22 @@ fn observe_target(active: &ActiveTarget, last: &LastScrape, observed: &mut Obser
 
     let (Some(error), Some(down_since_ms)) = (&last.error, last.down_since_ms) else { return };
     let is_listed = has_prefix(job, &LISTED);
+    if !is_listed && is_pending(&active.target, pods) {
+        return;
+    }
+
     // The result of one scrape is shown for a whole interval, in which a new pod has become ready.
     let delay = if is_listed { RESTART } else { POD_TRANSITION.max(active.target.interval + active.target.timeout) };
     let remedy = "Repair the target or its job. `gateway targets` lists each target with its error.";
     let finding = Finding::new(Kind::TargetDown, name(&active.target), format!("the job {job} fails: {error}"), remedy);
     observed.add(finding.caused_by(job).since(down_since_ms.max(0).cast_unsigned()).after(delay));
+}
+
+/// Whether the target's pod still pulls images or runs init containers, and so has nothing to collect.
+fn is_pending(target: &Target, pods: &PodIndex) -> bool {
+    let labels = target.discovered.labels();
+    let pod = pods.by_name(labels.get("__meta_kubernetes_namespace"), labels.get("__meta_kubernetes_pod_name"));
+    pod.is_some_and(|pod| pod.phase == "Pending")
 }
 
 fn name(target: &Target) -> String {

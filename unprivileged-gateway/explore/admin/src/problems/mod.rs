@@ -1,4 +1,4 @@
-//! `/api/v1/problems`: gathers the findings of all components into this node's list of problems.
+//! Gathers the findings of all components into this node's list of problems.
 //!
 //! The list itself is in [`telemetry::problems`], and `all_nodes.rs` adds those of the other nodes. The sources report
 //! their own state. The modules here derive findings from the status snapshot, which is the state of the store and of
@@ -9,15 +9,9 @@ mod delivery;
 mod kubernetes;
 mod process;
 
-use crate::api_error::{ApiError, json};
-use crate::parameters::Query;
-use crate::{App, all_nodes, blocking, snapshot};
-use api::ProblemsResponse;
-use api::parameters::{ProblemsParameters, Scope};
-use axum::extract::State;
-use axum::response::Response;
+use crate::api_error::ApiError;
+use crate::{App, blocking, snapshot};
 use counters::Counters;
-use http::StatusCode;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -35,21 +29,6 @@ pub(super) struct Updates(Mutex<LastUpdate>);
 struct LastUpdate {
     at: Option<Instant>,
     counters: Counters,
-}
-
-pub(super) async fn problems(
-    State(app): State<Arc<App>>,
-    Query(query): Query<ProblemsParameters>,
-) -> Result<Response, ApiError> {
-    let is_of_all = query.scope != Some(Scope::Node);
-    if is_of_all {
-        all_nodes::refresh(&app).await;
-    }
-    current_snapshot(&app).await?;
-
-    let own = app.parts.telemetry.problems().list();
-    let (nodes, list) = if is_of_all { app.other_nodes.problems_with(own) } else { (1, own) };
-    Ok(json(StatusCode::OK, &ProblemsResponse { now_ms: telemetry::unix_ms(), nodes, list }))
 }
 
 /// Takes a snapshot, and updates the list from it.
@@ -83,7 +62,7 @@ pub(super) fn update(app: &App, snapshot: &StatusSnapshot, max_age: Duration) {
     if let Some(probe) = &parts.probe {
         probe.observe(config.kubernetes_node.as_ref().unwrap_or(&parts.node.name), &mut observed);
     }
-    parts.targets.observe(config.kubernetes_node.is_some() && parts.cluster.is_alone(), &mut observed);
+    parts.targets.observe(config.kubernetes_node.is_some() && parts.cluster.is_alone(), &parts.pods, &mut observed);
     parts.cluster.observe(&mut observed);
     parts.orphans.observe(&mut observed);
     parts.telemetry.fleet().observe(now, &mut observed);

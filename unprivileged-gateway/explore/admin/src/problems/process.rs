@@ -40,7 +40,7 @@ pub(super) fn observe(telemetry: &Telemetry, config: &ConfigStatus, now_ms: u64,
 fn observe_configuration(config: &ConfigStatus, observed: &mut Observations) {
     if let Some(refused) = &config.refused {
         let subject = config.active.files.first().map_or("the configuration", String::as_str);
-        let text = format!("it was rejected, so the previous one is still active: {}", errors(&refused.text));
+        let text = format!("it was rejected, so the previous configuration is still active: {}", errors(&refused.text));
         let remedy = "Correct it. `gateway check` and the Config page show the whole error.";
         observed.add(Finding::new(Kind::ReloadRejected, subject, text, remedy).since(refused.at_ms));
     }

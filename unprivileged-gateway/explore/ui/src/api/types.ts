@@ -969,7 +969,7 @@ export interface AllNodes1 {
 export interface ProblemList {
   /** What is collected, compared with what Kubernetes says exists. */
   coverage: Coverage[];
-  /** The number of further problems, for which the list has no room. */
+  /** The minimum number of further problems, for which the list has no room. */
   omitted: number;
   /** The problems, most urgent first. */
   problems: Problem[];
@@ -1262,7 +1262,10 @@ export interface SkippedPaths {
   count: number;
   /** The first few of the paths. */
   paths: string[];
-  /** `missing_directory`, `no_match`, or a `reason` of `bulkhead_probe_files_refused_total`. */
+  /**
+   * `missing_directory`, `no_match`, `position_not_saved`, or a `reason` of
+   * `bulkhead_probe_files_refused_total`.
+   */
   reason: string;
   remedy: string;
   set: string;
@@ -1302,7 +1305,7 @@ export interface FleetNode {
 export interface ProblemList1 {
   /** What is collected, compared with what Kubernetes says exists. */
   coverage: Coverage[];
-  /** The number of further problems, for which the list has no room. */
+  /** The minimum number of further problems, for which the list has no room. */
   omitted: number;
   /** The problems, most urgent first. */
   problems: Problem[];
@@ -1455,7 +1458,7 @@ export interface NodeHealth {
 export interface ProblemList2 {
   /** What is collected, compared with what Kubernetes says exists. */
   coverage: Coverage[];
-  /** The number of further problems, for which the list has no room. */
+  /** The minimum number of further problems, for which the list has no room. */
   omitted: number;
   /** The problems, most urgent first. */
   problems: Problem[];
@@ -1659,7 +1662,7 @@ export interface ProblemsResponse {
   /** The number of nodes that the list covers. */
   nodes: number;
   now_ms: number;
-  /** The number of further problems, for which the list has no room. */
+  /** The minimum number of further problems, for which the list has no room. */
   omitted: number;
   /** The problems, most urgent first. */
   problems: Problem[];

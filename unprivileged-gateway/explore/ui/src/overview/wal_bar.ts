@@ -46,7 +46,8 @@ function backlogOf(waiting: number, status: StatusResponse): string {
     ...status.destinations.filter((d) => !isView(d)).map((d) => d.waiting.oldest_age_s ?? 0),
   );
   const share = format.percent(fullest(status), 0);
-  return `${format.bytes(waiting)} backlog, oldest record ${format.dur(oldest_s)}. The WAL of ${size} is ${share} full.`;
+  const backlog = `${format.bytes(waiting)} backlog, oldest record ${format.dur(oldest_s)}`;
+  return `${backlog}. The WAL of ${size} is ${share} full.`;
 }
 
 function forecastOf(status: StatusResponse, rates: WalRates): string {

@@ -1,4 +1,4 @@
-// The first section of the Probe page: the sets of log files, what is skipped, and each open file with its unread bytes.
+// The first section of the Probe page: the sets of log files, what is skipped, and the open files.
 import type { FileReport, FileSet, OpenFile, SkippedPaths } from '../api/types';
 import { fill, h, region, type Child } from '../dom/element';
 import * as format from '../dom/format';

@@ -250,6 +250,7 @@ struct ProbeConnection {
     connected: bool,
     socket: String,
     last_error: Option<api::LastError>,
+    files: Option<ipc::FileReport>,
 }
 
 /// Asks the running gateway about the probe at `socket`. A probe that was killed leaves its socket behind.
@@ -259,12 +260,28 @@ fn probe_connection(config: &Config, socket: &str) -> (bool, String) {
     let answer = std::thread::scope(|scope| scope.spawn(ask).join()).ok().flatten();
     match answer.filter(|probe| probe.socket == socket) {
         None => (true, format!("{socket} is a socket; no gateway runs that could say whether it is connected")),
-        Some(ProbeConnection { connected: true, .. }) => (true, format!("the probe at {socket} is connected")),
+        Some(ProbeConnection { connected: true, files, .. }) => {
+            (true, format!("the probe at {socket} is connected{}", unread_files(config, files.unwrap_or_default())))
+        }
         Some(ProbeConnection { last_error, .. }) => {
             let why = last_error.map_or("it has not responded".to_owned(), |error| error.text);
             (false, format!("the probe is not connected: {why}; start it, and check its `--peer-uid`"))
         }
     }
+}
+
+/// Describes what the probe does not read. That is no failure, because the probe may be restarted after the check.
+fn unread_files(config: &Config, report: ipc::FileReport) -> String {
+    let mut text = String::new();
+    for name in config.logs.iter().flat_map(|logs| logs.files.keys()) {
+        if !report.sets.is_empty() && report.sets.iter().all(|set| set.name != *name) {
+            text += &format!("; it has no path for `logs.files.{name}`");
+        }
+    }
+    if !report.skipped.is_empty() {
+        text += "; it skips some paths, which `gateway problems` lists";
+    }
+    text
 }
 
 fn backends(config: &Config) -> Vec<PreflightResult> {

@@ -40,8 +40,11 @@ impl Fleet {
     /// Returns the edges that are connected to this gateway, for another member. Their size is bounded, because the
     /// problems of all but [`DETAILED_EDGES_MAX`] edges are only counted.
     pub fn connected_edges(&self, now: Instant) -> Vec<FleetNode> {
-        let mut edges = self.reporting_here(now);
-        edges.retain(|node| !node.edge.is_empty() && node.state != NodeState::Silent);
+        let nodes = self.nodes.lock();
+        let connected =
+            nodes.iter().filter(|(_, node)| !node.edge.is_empty() && !node.is_copied && !node.is_silent(now));
+        let mut edges: Vec<FleetNode> = connected.map(|(id, node)| node.row_with_problems(id, now)).collect();
+        drop(nodes);
 
         let lists = edges.iter_mut().filter_map(|node| node.report.problems.as_mut());
         for list in lists.filter(|list| !list.problems.is_empty()).skip(DETAILED_EDGES_MAX) {

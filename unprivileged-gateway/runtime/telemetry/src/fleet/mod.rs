@@ -12,7 +12,7 @@ mod unheard;
 pub(crate) use lost::families as lost_families;
 
 use crate::exposition::Family;
-use api::{FleetNode, NODE_REPORT_INTERVAL, NodeReport, NodeState};
+use api::{FleetNode, NODE_REPORT_INTERVAL, NodeReport, NodeState, ProblemList};
 use parking_lot::Mutex;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,6 +60,8 @@ struct Node {
     /// The time at which the report arrived.
     at: Instant,
     report: NodeReport,
+    /// The report's list is kept apart, because it is large and few readers need it.
+    problems: Option<ProblemList>,
     /// The verified name, which is empty unless the node is an edge.
     edge: String,
     clock_offset_ms: Option<i64>,
@@ -69,7 +71,9 @@ struct Node {
 
 impl Node {
     fn new(report: NodeReport, at: Instant) -> Node {
-        Node { at, report: bounded(report), edge: String::new(), clock_offset_ms: None, is_copied: false }
+        let mut report = bounded(report);
+        let problems = report.problems.take();
+        Node { at, report, problems, edge: String::new(), clock_offset_ms: None, is_copied: false }
     }
 
     /// A node is silent after it has missed three reports.
@@ -77,6 +81,12 @@ impl Node {
         let interval = Duration::from_millis(self.report.interval_ms).clamp(NODE_REPORT_INTERVAL, INTERVAL_MAX);
         let allowance = if self.is_copied { 2 * EXCHANGE_INTERVAL } else { Duration::ZERO };
         now.duration_since(self.at) > interval * 7 / 2 + allowance
+    }
+
+    fn row_with_problems(&self, id: &str, now: Instant) -> FleetNode {
+        let mut row = self.row(id, now);
+        row.report.problems.clone_from(&self.problems);
+        row
     }
 
     fn row(&self, id: &str, now: Instant) -> FleetNode {
@@ -158,6 +168,13 @@ impl Fleet {
     pub fn reporting_here(&self, now: Instant) -> Vec<FleetNode> {
         let nodes = self.nodes.lock();
         nodes.iter().filter(|(_, node)| !node.is_copied).map(|(id, node)| node.row(id, now)).collect()
+    }
+
+    /// Returns the nodes that are not silent, with their lists of problems.
+    pub fn heard_with_problems(&self, now: Instant) -> Vec<FleetNode> {
+        let nodes = self.nodes.lock();
+        let heard = nodes.iter().filter(|(_, node)| !node.is_silent(now));
+        heard.map(|(id, node)| node.row_with_problems(id, now)).collect()
     }
 
     /// Notes which nodes are silent although they have not been removed. `machines` returns the names of the existing

@@ -21,8 +21,8 @@ pub(super) struct Unheard {
 }
 
 impl Fleet {
-    /// Updates the nodes that should report, each with whether its collector's pod exists. Listing them is expensive, so
-    /// `expected` is not called every time.
+    /// Updates the nodes that should report, each with whether its collector's pod exists. Listing them is expensive,
+    /// so `expected` is not called every time.
     pub fn note_expected(&self, now: Instant, expected: impl FnOnce() -> BTreeMap<Arc<str>, bool>) {
         if self.unheard.lock().checked_at.is_some_and(|at| now.duration_since(at) < NODE_REPORT_INTERVAL) {
             return;

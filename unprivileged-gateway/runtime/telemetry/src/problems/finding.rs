@@ -109,6 +109,13 @@ impl Finding {
     }
 }
 
+/// Makes a remedy of a phrase from an error message or the process log.
+pub fn sentence(phrase: &str) -> String {
+    let mut letters = phrase.chars();
+    let first = letters.next().map(|letter| letter.to_ascii_uppercase());
+    first.into_iter().chain(letters).chain(['.']).collect()
+}
+
 /// Applies the limits of this node to a problem that another node has sent.
 pub(super) fn limit(problem: &mut Problem) {
     let Problem { kind, title, cause, node, other_nodes, subject, examples, text, remedy, cost, .. } = problem;

@@ -83,7 +83,8 @@ impl Merged {
             limit(&mut problem);
             self.add_of_node(problem);
         }
-        self.omitted = self.omitted.saturating_add(list.omitted);
+        // Nodes mostly omit the same problems, so a sum would be too high.
+        self.omitted = self.omitted.max(list.omitted);
         self.coverage.extend(list.coverage);
     }
 

@@ -17,7 +17,7 @@ mod merge;
 #[cfg(test)]
 mod tests;
 
-pub use finding::{Finding, Unit};
+pub use finding::{Finding, Unit, sentence};
 pub use kind::{Alert, Kind};
 pub use merge::{Counted, Merged, REPORTED_BYTES_MAX, Tally, for_report};
 

@@ -231,9 +231,10 @@ impl<S> ObjectState<S> {
         }
         let collector = self.cache.round(found, &plan.defaults, &plan.rules, plan.settings.keep_dropped);
         let job = Job { notice: plan.notice.clone(), ..collector.into_job(id.clone(), plan.settings.clone()) };
-        Ok(job
-            .with_problem(joined(problems))
-            .explained(|| Emptiness::Mismatch(nothing_found(&plan.sources, inputs.caches.whole()))))
+        Ok(job.with_problem(joined(problems)).explained(|| {
+            let why = nothing_found(&plan.sources, inputs.caches.whole());
+            if plan.sources.is_empty() { Emptiness::Mismatch(why) } else { Emptiness::Idle(why) }
+        }))
     }
 }
 

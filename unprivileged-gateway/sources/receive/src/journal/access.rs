@@ -41,7 +41,7 @@ pub fn check(journal: &Journal) -> Result<(), AccessError> {
     let mut files = 0;
     for directory in directories {
         for path in entries(directory)? {
-            let paths = if path.is_dir() { entries(&path)? } else { vec![path] };
+            let paths = if is_machine_directory(&path) { entries(&path)? } else { vec![path] };
             for path in paths.iter().filter(|path| is_active_file(path)) {
                 open(path)?;
             }
@@ -64,6 +64,13 @@ fn entries(directory: &Path) -> Result<Vec<PathBuf>, AccessError> {
     Ok(paths)
 }
 
+/// journalctl reads only the subdirectories that are named `MACHINE_ID` or `MACHINE_ID.NAMESPACE`.
+fn is_machine_directory(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let id = name.split('.').next().unwrap_or_default();
+    id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit()) && path.is_dir()
+}
+
 /// An archived file has an `@` in its name.
 fn is_active_file(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -77,5 +84,25 @@ fn open(path: &Path) -> Result<(), AccessError> {
             Err(AccessError::Unreadable { path: path.into(), source })
         }
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_files_that_journalctl_reads_count() {
+        let directory = tempfile::tempdir().expect("the directory is created");
+        let journal = Journal { directory: Some(directory.path().to_owned()), ..Journal::default() };
+        let add_file_in = |name: &str| {
+            std::fs::create_dir(directory.path().join(name)).expect("the directory is created");
+            File::create(directory.path().join(name).join("system.journal")).expect("the file is created");
+        };
+
+        add_file_in("lost+found");
+        assert!(matches!(check(&journal), Err(AccessError::Empty(_))));
+        add_file_in(&format!("{}.audit", "5e".repeat(16)));
+        assert!(check(&journal).is_ok());
     }
 }

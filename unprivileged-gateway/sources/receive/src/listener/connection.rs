@@ -135,7 +135,7 @@ pub(super) async fn serve(
             biased;
             _ = stop.wait_for(Option::is_some) => break,
             Some(_) = connections.join_next(), if !connections.is_empty() => continue,
-            accepted = accept(&port.socket, &limits) => accepted,
+            accepted = accept(&port, &limits, &shared.refused_senders) => accepted,
         };
         let (socket, admitted) = match accepted {
             Some(Ok(accepted)) => accepted,
@@ -185,16 +185,21 @@ fn number_connection(socket: &TcpStream, source: Source, shared: &ListenerContex
 }
 
 /// Waits for the next connection. The error is the address of a peer that has too many.
-async fn accept(listener: &TcpListener, limits: &Arc<Limits>) -> Option<Result<(TcpStream, Admitted), IpAddr>> {
+async fn accept(
+    port: &Port,
+    limits: &Arc<Limits>,
+    refused: &super::RefusedSenders,
+) -> Option<Result<(TcpStream, Admitted), IpAddr>> {
     loop {
         let slot = limits.slot().await?;
-        match listener.accept().await {
+        match port.socket.accept().await {
             Ok((socket, peer)) => {
                 let _ = socket.set_nodelay(true);
                 return Some(limits.admit(peer.ip(), slot).map(|admitted| (socket, admitted)).ok_or(peer.ip()));
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection; retrying");
+                refused.note_accept_failure(port.source, &error);
                 sleep(ACCEPT_PAUSE).await;
             }
         }
@@ -211,11 +216,19 @@ async fn handshake_and_serve(
         return connection.count_failed_handshake();
     }
     let Some(tls) = tls else { return service.serve(socket, connection).await };
-    match timeout(HANDSHAKE, tls.accept(socket)).await {
+    // A health check closes its connection without having sent anything.
+    let mut has_begun = false;
+    let handshake = async {
+        has_begun = socket.peek(&mut [0]).await.is_ok_and(|bytes| bytes > 0);
+        tls.accept(socket).await
+    };
+    match timeout(HANDSHAKE, handshake).await {
         Ok(Ok(stream)) => service.serve(stream, connection).await,
         Ok(Err(error)) => {
             if let Some(cause) = connection.admitted.notices().handshake_failed(connection.sender, &error) {
                 connection.list_as_refused(&format!("the TLS handshake has failed: {cause}"));
+            } else if has_begun {
+                connection.shared.refused_senders.note_abandoned_handshake(connection.source, connection.sender);
             }
             connection.count_failed_handshake();
         }

@@ -80,7 +80,12 @@ impl RequestError {
             RequestError::Unserved(_) | RequestError::Unauthenticated(_) | RequestError::Unready(_) => self.message(),
             _ => self.reason().to_owned(),
         };
-        Explanation { status, cause, message: self.message(), is_temporary: self.retry_after().is_some() }
+        let mut message = self.message();
+        // A parser may quote the body, which the list of problems must not show.
+        if let (RequestError::Malformed(_), Some(quote)) = (self, message.find(['"', '`'])) {
+            message.replace_range(quote.., "…");
+        }
+        Explanation { status, cause, message, is_temporary: self.retry_after().is_some() }
     }
 
     /// Returns the retry delay, or `None` if waiting alone cannot make the request succeed.

@@ -76,9 +76,7 @@ fn cause(error: &Error) -> &'static str {
         Error::InvalidCertificate(_) => {
             "the sender's certificate is refused; it must be valid, for clients, and trusted by `client_ca_file`"
         }
-        Error::AlertReceived(_) => {
-            "the sender has refused it; check that it trusts our certificate, and the name in that"
-        }
+        Error::AlertReceived(_) => "the sender has refused it; check its CA and the host name that it uses",
         _ => "check the sender's settings for TLS",
     }
 }

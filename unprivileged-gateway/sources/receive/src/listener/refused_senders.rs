@@ -3,15 +3,15 @@
 //! The HTTP server passes every response here, so a protocol cannot refuse a sender unnoticed. A protocol only adds an
 //! [`Explanation`] to its error responses.
 //!
-//! Limitations: GET and HEAD carry no records, and health checks and browsers send them, so they are not listed. Nor is
-//! an HTTP/2 stream that the library resets before it is a request.
+//! Limitations: health checks and the GET requests of browsers carry no records, so they are not listed. Nor is an
+//! HTTP/2 stream that the library resets before it is a request.
 
 use http::uri::PathAndQuery;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use pods::PodIndex;
 use std::net::IpAddr;
 use std::time::Duration;
-use telemetry::problems::{EVENT_LIFETIME, Finding, Kind, Problems, Unit};
+use telemetry::problems::{EVENT_LIFETIME, Finding, Kind, Problems, Unit, sentence};
 use telemetry::source::Source;
 
 /// A refusal after which the sender retries is listed only if it recurs for this long, and for a shorter time.
@@ -19,6 +19,11 @@ const TEMPORARY_DELAY: Duration = Duration::from_secs(10);
 const TEMPORARY_LIFETIME: Duration = Duration::from_secs(60);
 /// The maximum length of a user agent, and of a path, in a subject.
 const QUOTED_BYTES_MAX: usize = 120;
+/// The beginnings of the paths that load balancers and tools call over gRPC.
+const CHECK_PATHS: [&str; 3] = ["/grpc.health.", "/grpc.reflection.", "/AWS.ALB/"];
+/// The beginnings of the paths to which the supported protocols send records.
+const INTAKE_PATHS: [&str; 7] =
+    ["/v1/", "/opentelemetry.", "/api/v1/write", "/api/v1/push", "/loki/", "/ingest", "/push.v1."];
 
 /// Why a response refuses its request, or some of its records.
 #[derive(Clone, Debug)]
@@ -43,6 +48,12 @@ impl Explanation {
         Explanation::fixed(StatusCode::BAD_REQUEST, "some of its records are invalid, and were skipped")
     }
 
+    /// Names the origin, because that and not the sender's address has to be allowed.
+    pub(crate) fn unlisted_origin(origin: &HeaderValue) -> Explanation {
+        let message = format!("the origin {} is not in `http.hosts`", quoted(origin.as_bytes()));
+        Explanation { status: StatusCode::FORBIDDEN, cause: "origin".to_owned(), message, is_temporary: false }
+    }
+
     pub(crate) fn attach<B>(self, mut response: Response<B>) -> Response<B> {
         response.extensions_mut().insert(self);
         response
@@ -53,7 +64,9 @@ impl Explanation {
             _ if self.is_temporary => "Look for a problem of the WAL or a quota, or raise `memory.budget`.",
             StatusCode::UNAUTHORIZED => "Give the sender the credential of this listener.",
             StatusCode::FORBIDDEN => "Allow the sender, or stop it.",
-            StatusCode::NOT_FOUND => "Correct the sender's URL and protocol, or add a destination for its signal.",
+            StatusCode::NOT_FOUND => {
+                "Let the sender use a path that this listener serves, for a signal with a destination."
+            }
             StatusCode::PAYLOAD_TOO_LARGE => "Let the sender use smaller batches, or raise `max_request`.",
             _ => "Correct the sender's protocol and settings; it gets the details in the response.",
         }
@@ -72,8 +85,17 @@ impl RequestHead {
         RequestHead {
             user_agent: request.headers().get(header::USER_AGENT).cloned(),
             path: request.uri().path_and_query().cloned(),
-            carries_records: !matches!(*request.method(), Method::GET | Method::HEAD),
+            carries_records: match *request.method() {
+                Method::GET | Method::HEAD => false,
+                // A browser sends its records only if this request succeeds.
+                Method::OPTIONS => request.headers().contains_key(header::ORIGIN),
+                _ => true,
+            },
         }
+    }
+
+    fn path(&self) -> &str {
+        self.path.as_ref().map_or("", PathAndQuery::path)
     }
 }
 
@@ -107,11 +129,12 @@ impl RefusedSenders {
         status: StatusCode,
         why: Option<&Explanation>,
     ) {
+        if CHECK_PATHS.iter().any(|start| head.path().starts_with(start)) {
+            return;
+        }
+
         let why = why.cloned().unwrap_or_else(|| Explanation::fixed(status, status.canonical_reason().unwrap_or("")));
-        let user_agent = head.user_agent.as_ref().map_or("no user agent".to_owned(), |value| quoted(value.as_bytes()));
-        // The query may hold a credential.
-        let path = quoted(head.path.as_ref().map_or("", PathAndQuery::path).as_bytes());
-        let subject = format!("{} ({user_agent}, to {path})", self.name(peer));
+        let subject = self.subject(peer, head);
 
         let listener = source.name();
         let code = why.status.as_u16();
@@ -132,9 +155,47 @@ impl RefusedSenders {
     /// Lists a sender whose connection has ended before a request could be read.
     #[cold]
     pub(crate) fn note_connection(&self, source: Source, peer: IpAddr, why: &str) {
+        self.problems.note(self.of_connection(source, peer, why), EVENT_LIFETIME);
+    }
+
+    /// Lists a sender that keeps leaving during the TLS handshake. A single time may be a fault of the network.
+    #[cold]
+    pub(super) fn note_abandoned_handshake(&self, source: Source, peer: IpAddr) {
+        let why = "the sender has left during the TLS handshake; check its CA and the host name that it uses";
+        self.problems.note(self.of_connection(source, peer, why).after(TEMPORARY_DELAY), TEMPORARY_LIFETIME);
+    }
+
+    /// Lists the sender if a request to the port of the web UI carries records.
+    pub fn check_web_ui<B>(&self, peer: IpAddr, request: &Request<B>) {
+        if request.method() != Method::POST || !INTAKE_PATHS.iter().any(|it| request.uri().path().starts_with(it)) {
+            return;
+        }
+        let subject = self.subject(peer, &RequestHead::of(request));
+        let text = "it sends to the port of the web UI, which accepts no records";
+        let finding = Finding::new(Kind::SenderRefused, subject, text, "Give it the port of a listener in `receive`.");
+        self.problems.note(finding.caused_by("web UI").costing(1, Unit::RequestsRefused), EVENT_LIFETIME);
+    }
+
+    /// Lists a listener that cannot accept connections, whose senders are therefore unknown.
+    #[cold]
+    pub(super) fn note_accept_failure(&self, source: Source, error: &std::io::Error) {
+        let subject = format!("the senders to {}", source.name());
+        let text = format!("their connections cannot be accepted: {error}");
+        let finding = Finding::new(Kind::SenderRefused, subject, text, "Raise the gateway's limit of open files.");
+        self.problems.note(finding.after(TEMPORARY_DELAY), TEMPORARY_LIFETIME);
+    }
+
+    /// `why` may end with a semicolon and a remedy.
+    fn of_connection(&self, source: Source, peer: IpAddr, why: &str) -> Finding {
+        let (why, remedy) = why.rsplit_once("; ").unwrap_or((why, "correct the sender, or stop it"));
         let text = format!("{} refuses its connection: {why}", source.name());
-        let finding = Finding::new(Kind::SenderRefused, self.name(peer), &text, "Correct the sender, or stop it.");
-        self.problems.note(finding.caused_by(text), EVENT_LIFETIME);
+        Finding::new(Kind::SenderRefused, self.name(peer), &text, sentence(remedy)).caused_by(text)
+    }
+
+    fn subject(&self, peer: IpAddr, head: &RequestHead) -> String {
+        let user_agent = head.user_agent.as_ref().map_or("no user agent".to_owned(), |value| quoted(value.as_bytes()));
+        // The query is left out, because it may hold a credential.
+        format!("{} ({user_agent}, to {})", self.name(peer), quoted(head.path().as_bytes()))
     }
 
     fn name(&self, peer: IpAddr) -> String {

@@ -126,7 +126,8 @@ pub(super) fn admit<I: FrameSink, B>(
         && !cors::is_listed(origin, &shared.origins)
     {
         let why = "403 requests from this origin are not allowed; add its host to http.hosts";
-        return Err(reject(call, reason::ORIGIN, StatusCode::FORBIDDEN, why));
+        let rejection = reject(call, reason::ORIGIN, StatusCode::FORBIDDEN, why);
+        return Err(Box::new(Explanation::unlisted_origin(origin).attach(*rejection)));
     }
     let Some(signal) = signal else {
         return Err(reject(call, reason::UNSERVED, StatusCode::NOT_FOUND, "404 page not found"));

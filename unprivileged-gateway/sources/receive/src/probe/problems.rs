@@ -4,7 +4,7 @@ use api::ProbeResponse;
 use ipc::SkippedPaths;
 use model::file_roots::{DOCKER, PODS};
 use std::time::Duration;
-use telemetry::problems::{EVENT_LIFETIME, Finding, Kind, LOSS_LIFETIME, Observations, Unit};
+use telemetry::problems::{EVENT_LIFETIME, Finding, Kind, LOSS_LIFETIME, Observations, Unit, sentence};
 use telemetry::{FileFault, Telemetry};
 
 /// A probe that starts beside the gateway needs some seconds to load its programs.
@@ -38,7 +38,7 @@ pub(super) fn observe(probe: &ProbeResponse, sources: &[String], telemetry: &Tel
     let mut features = probe.hello.iter().flat_map(|hello| &hello.features);
     if let Some(logs) = features.find(|feature| feature.name == "logs" && !feature.on) {
         let text = format!("the probe reads no log files: {}", logs.reason);
-        for source in sources.iter().filter(|source| *source != PODS) {
+        for source in sources {
             observed.add(inactive(source, &text));
         }
     }
@@ -80,6 +80,7 @@ fn observe_sampling(probe: &ProbeResponse, telemetry: &Telemetry, observed: &mut
 
 fn inactive(source: &str, text: &str) -> Finding {
     let (section, flag) = match source {
+        PODS => ("logs.pods".to_owned(), "--log-root".to_owned()),
         DOCKER => ("logs.docker".to_owned(), "--containers".to_owned()),
         name => (format!("logs.files.{name}"), format!("--files {name}=GLOB")),
     };
@@ -98,13 +99,6 @@ fn skipped(paths: &SkippedPaths) -> Finding {
     finding.costing(paths.bytes, Unit::BytesUnread).after(delay)
 }
 
-/// The probe phrases its remedies for its process log.
-fn sentence(phrase: &str) -> String {
-    let mut letters = phrase.chars();
-    let first = letters.next().map(|letter| letter.to_ascii_uppercase());
-    first.into_iter().chain(letters).chain(['.']).collect()
-}
-
 /// Counts and lists a fault that has cost text of a log file.
 #[cold]
 pub(super) fn note_file_fault(telemetry: &Telemetry, path: &str, fault: FileFault) {
@@ -112,7 +106,7 @@ pub(super) fn note_file_fault(telemetry: &Telemetry, path: &str, fault: FileFaul
     match fault {
         FileFault::Encoding => {
             let text = "it has bytes that are invalid in its encoding, which are replaced";
-            let finding = Finding::new(Kind::FileDamaged, path, text, "Set `logs.files.NAME.encoding`.");
+            let finding = Finding::new(Kind::FileDamaged, path, text, "Set `encoding` for its set in `logs.files`.");
             telemetry.problems().note(finding.caused_by("encoding"), EVENT_LIFETIME);
         }
         FileFault::Damaged => {

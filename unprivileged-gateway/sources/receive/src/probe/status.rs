@@ -211,11 +211,7 @@ impl ProbeState {
             Some(Reported::nothing())
         } else {
             problems::observe(&shown, &sources, &self.0.telemetry, observed);
-            if reads_logs(&shown) {
-                containers.filter(|_| is_reading)
-            } else {
-                Some(Reported::new(&PodContainers::default()))
-            }
+            if reads_logs(&shown) { containers.filter(|_| is_reading) } else { Some(Reported::nothing()) }
         };
 
         if let (Some(reported), Some(PodLogs { pods, intake })) = (reported, pod_logs)

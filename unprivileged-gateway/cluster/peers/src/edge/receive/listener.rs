@@ -281,6 +281,7 @@ impl Listener {
 
         tracing::warn!(%address, admitted, in_handshake, "{why}; refusing the connection");
         self.context.telemetry.edges().refused("crowded");
+        session::note_refused(&self.context, address, "", "crowded", why);
         false
     }
 

@@ -190,14 +190,17 @@ fn report_failed_handshake(context: &SessionContext, address: SocketAddr, why: &
 }
 
 /// Adds a gateway to the list of problems. `name` is what it calls itself, or an empty string.
-fn note_refused(context: &SessionContext, address: SocketAddr, name: &str, cause: &str, why: &str) {
+pub(super) fn note_refused(context: &SessionContext, address: SocketAddr, name: &str, cause: &str, why: &str) {
     // Members refuse each other's connections whenever one of them stops.
     if matches!(context.listener, PeerAuth::Members { .. }) {
         return;
     }
     let address = address.ip().to_canonical();
     let subject = if name.is_empty() { address.to_string() } else { format!("{name} at {address}") };
-    let remedy = "Check the edge's certificate or token, or stop it. It keeps its records meanwhile.";
+    let remedy = match cause {
+        "crowded" => "Raise that limit, or add a member to the core. The edge keeps its records meanwhile.",
+        _ => "Check the edge's certificate or token, or stop it. It keeps its records meanwhile.",
+    };
     let finding = Finding::new(Kind::SenderRefused, subject, format!("receive.edge refuses it: {why}"), remedy);
     context.telemetry.problems().note(finding.caused_by(format!("edge {cause}")), EVENT_LIFETIME);
 }

@@ -24,6 +24,7 @@ use quinn::{Connection, PathStats, RecvStream, SendStream, VarInt, WriteError, W
 use retry::Backoff;
 use std::time::{Duration, Instant};
 use telemetry::Telemetry;
+use telemetry::problems::{Finding, Kind, LOSS_LIFETIME};
 use tokio::time::{sleep, timeout};
 
 /// After GoAway, the edge closes the connection itself if the core has not done so within this time.
@@ -263,9 +264,18 @@ impl QuicConnector {
 
     async fn request_renewal(&self, out: &mut SendStream) -> Option<NewKey> {
         let key = self.ends.identity.new_key(None);
-        let key = key.inspect_err(|error| tracing::warn!(%error, "cannot renew the certificate")).ok()?;
+        let key = key.inspect_err(|error| self.note_failed_renewal(error)).ok()?;
         out.write_all(&Message::CertificateRequest(key.request.clone()).bytes(0)).await.ok()?;
         Some(key)
+    }
+
+    /// The edge tries again with its next connection, and loses its core when the certificate expires.
+    fn note_failed_renewal(&self, error: &dyn std::fmt::Display) {
+        tracing::warn!(%error, "cannot renew the certificate; keeping the previous one");
+        let subject = format!("the certificate for {}", self.ends.id);
+        let remedy = "Make `storage.path` writable, and restart the gateway.";
+        let finding = Finding::new(Kind::CredentialUnusable, subject, format!("it cannot be renewed: {error}"), remedy);
+        self.services.telemetry.problems().note(finding, LOSS_LIFETIME);
     }
 
     /// Waits until the connection has closed, and returns the reason if the core has announced one.
@@ -279,9 +289,7 @@ impl QuicConnector {
             match (arrived.message, new_key.take()) {
                 (Message::Issued(certificate), Some(key)) => match self.ends.identity.save(key, &certificate) {
                     Ok(()) => tracing::info!(destination = %self.ends.id, "renewed the certificate"),
-                    Err(error) => {
-                        tracing::warn!(%error, "cannot save the renewed certificate; keeping the previous one")
-                    }
+                    Err(error) => self.note_failed_renewal(&error),
                 },
                 (Message::Leaving(go_away), _) => {
                     // The core acknowledges its synced frames and closes the connection.
