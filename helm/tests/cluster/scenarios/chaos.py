@@ -23,6 +23,7 @@ REPLICAS_MAX = 5
 # The actions cause these for a while. The alerts for dropped, damaged and rejected records must not fire.
 ALERTS = (
     "PodsUnknown",
+    "CollectionIncomplete",
     "OrphanedWal",
     "CollectorDown",
     "NodeLostWithBacklog",

@@ -64,6 +64,7 @@ def failing_backends(trial: Trial) -> None:
         require(f"OtelcolExporterFailed{signal}")
     require("ReloadFailed")
     require("ProfilePullsFailing")
+    require("CollectionIncomplete", kind="target_down")
     require("DestinationForgotten", destination="loki/removed")
     require("DestinationBehind", destination="loki/logs")
     require("RemoteWriteBehind")
@@ -125,7 +126,7 @@ def missing_collector(trial: Trial) -> None:
     wait_for("both replicas to name only that node", lambda: down(f'node="{missing}"') == down() == [1, 1], 180)
     top = trial.kubectl("exec", "bulkhead-0", "--", "gateway", "top", "--count", "1")
     (trial.directory / "top.txt").write_text(top)
-    trial.check(missing in top and "does not report" in top, f"`gateway top` does not name {missing}: {top}")
+    trial.check(f"{missing}: no node agent has reported" in top, f"`gateway top` does not name {missing}: {top}")
     trial.alerts.require("CollectorDown", node=missing)
 
     trial.kubectl("delete", "resourcequota", "one")
@@ -150,7 +151,7 @@ def split_cluster(trial: Trial) -> None:
     *others, last = (pod["status"]["podIP"] for pod in release.pods().values())
     members = "{ " + ", ".join(others) + " }"
     cut = [f"ip saddr {last} ip daddr {members} drop", f"ip saddr {members} ip daddr {last} drop"]
-    trial.alerts.allow("ClusterNodeUnhealthy", "TargetsUnowned", "OrphanedWal")
+    trial.alerts.allow("ClusterNodeUnhealthy", "TargetsUnowned", "OrphanedWal", "CollectionIncomplete")
     with network.filtered(trial, cut):
         for name in ("TargetsDoubleOwned", "ClusterNotConverging", "ClusterNodeCountMismatch"):
             require(name)

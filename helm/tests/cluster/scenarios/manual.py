@@ -94,6 +94,9 @@ def manual(trial: Trial) -> None:
                 # No destination has been removed here, so the command only reports that it has asked the nodes.
                 output = shell(trial, f"{command} 2>&1 || true")
                 expect("no node has removed" in output and "bulkhead-1: done" in output, output)
+            elif command.endswith("gateway problems"):
+                # It exits with 1, because the backends do not exist.
+                wait_for("the list of problems", lambda: "it is down" in shell(trial, f"! {command}"))
             else:
                 check_effect(trial, command, shell(trial, command))
         except (Failed, OSError) as error:

@@ -67,7 +67,7 @@ def write_during_outage(trial: Trial, values: Json) -> tuple[Backend, Release, W
 
 @scenario()
 def lost_node(trial: Trial) -> None:
-    """The replicas count a node that disappears with a backlog, and name it."""
+    """The replicas count a node that disappears with a backlog, and name it also after their own restart."""
     _, release, writer = write_during_outage(trial, teams.values())
 
     def has_reported_backlog() -> bool:
@@ -85,6 +85,12 @@ def lost_node(trial: Trial) -> None:
         trial.check("has fallen silent with a backlog" in trial.log(pod, "gateway"), f"{pod} has not logged the loss")
     trial.alerts.require("NodeLostWithBacklog", node=writer.node)
     trial.notes.append(f"{lost:.0f} bytes were reported as lost")
+
+    for pod in release.pods():
+        release.replace(pod)
+    problems = release.api("bulkhead-0", "/api/v1/problems")["problems"]
+    lost_nodes = [problem["subject"] for problem in problems if problem["kind"] == "backlog_lost"]
+    trial.check(lost_nodes == [writer.node], f"after a restart, the losses are {lost_nodes}")
 
 
 @scenario()
