@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -57,7 +57,9 @@ fn post(to: &Setup, path: &str, headers: &[(&str, &str)]) -> u16 {
 
 fn write_with_mode(path: &Path, content: &str, mode: u32) {
     fs::create_dir_all(path.parent().expect("the path has a directory")).expect("create the directory");
-    fs::write(path, content).expect("write the file");
+    // A running probe would open the file before a later change of its mode.
+    let mut file = fs::File::options().write(true).create_new(true).mode(mode).open(path).expect("create the file");
+    file.write_all(content.as_bytes()).expect("write the file");
     fs::set_permissions(path, fs::Permissions::from_mode(mode)).expect("set the permissions");
 }
 
