@@ -34,8 +34,8 @@ def check_counts(bin_dir: Path, directory: Path) -> None:
             shown = gateway.command("top", "--count", "1").stdout
             for pattern in (
                 r"idle +drop +2 +0 +0 +0 +has matched nothing",
-                "not a JSON object",
-                "loki/nothing has matched none",
+                r"json +transform .* has failed in .* not a JSON object",
+                r"loki/nothing .* has matched none",
             ):
                 expect(bool(re.search(pattern, shown)), f"`gateway top` does not show {pattern}:\n{shown}")
             try:

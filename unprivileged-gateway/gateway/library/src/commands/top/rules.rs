@@ -10,8 +10,12 @@ pub(super) fn write(status: &StatusResponse, out: &mut Vec<u8>) -> io::Result<()
     }
     let row = |rule: &RuleStatus| {
         let counts = [rule.seen, rule.matched, rule.changed, rule.failed].map(|count| count.to_string());
-        let note = if rule.seen > 0 && rule.matched == 0 { "has matched nothing" } else { "" };
-        [&[printable(&rule.name, 64), printable(&rule.action, 16)][..], &counts, &[note.to_owned()]].concat()
+        let note = match &rule.failure {
+            Some(failure) => format!("has failed in {}", printable(failure, usize::MAX)),
+            None if rule.seen > 0 && rule.matched == 0 => "has matched nothing".to_owned(),
+            None => String::new(),
+        };
+        [&[printable(&rule.name, 64), printable(&rule.action, 16)][..], &counts, &[note]].concat()
     };
     let left = Alignment::Left;
     let right = Alignment::Right;
