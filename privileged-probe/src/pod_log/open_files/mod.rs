@@ -278,7 +278,7 @@ impl OpenFiles {
         self.close_file(inode, ipc::UNREADABLE, false, sink, now);
     }
 
-    /// Reports an open file that is not read for now.
+    /// Reports an open file as skipped until the probe can read it.
     fn note_waiting(&mut self, inode: Inode, why: Refusal, now: Now) {
         let Some(file) = self.open.get(&inode) else { return };
         let refused = Refused { why, since: now.mono, bytes: file.unread() };

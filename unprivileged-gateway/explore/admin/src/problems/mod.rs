@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use telemetry::StatusSnapshot;
 use telemetry::problems::{Moment, Observations};
 
-/// The age at which the list is made anew while nobody looks at it. That takes milliseconds for ten thousand pods.
+/// The interval at which the list is updated while no web UI is open.
 pub(super) const UPDATE_INTERVAL: Duration = Duration::from_millis(4_500);
 
 /// What one update of the list passes to the next.
