@@ -173,9 +173,8 @@ impl Descriptions {
 
     /// Returns the details from the first of the files `sources` that has them.
     fn ask_sandbox(&self, root: &Root, sources: &[Vec<u8>], id: &str) -> Result<Option<String>, NoReply> {
-        let refuse_hard_links = true;
         for path in sources {
-            let Ok(Some((file, _))) = root.open_file(path, refuse_hard_links) else { continue };
+            let Ok(Some((file, _))) = root.open_file(path) else { continue };
             let descriptor = file.descriptor().map_err(|_| NoReply)?;
             let pipe = self.sandbox.describe_container(descriptor, id).map_err(|_| NoReply)?;
             let reply = read_reply(&pipe).ok_or(NoReply)?;

@@ -141,8 +141,7 @@ pub(super) fn open_found(places: &[LogRoot], found: &FoundFile) -> OpenResult {
         None => (found.place, &found.path),
     };
     let Some(root) = &places[real_place].root else { return Ok(None) };
-    let refuse_hard_links = places[found.place].has_containers();
-    root.open_file(real_path, refuse_hard_links)
+    root.open_file(real_path)
 }
 
 impl LogRoot {
@@ -261,7 +260,7 @@ impl LogRoot {
         for _ in 0..=LINKS_MAX {
             let at = target.as_deref().unwrap_or(path);
             let Some(meta) = root.stat_beneath(at)? else { return Ok(None) };
-            match reject_reason(&meta, !self.is_plain()) {
+            match reject_reason(&meta) {
                 Some(Refusal::Link) if self.is_plain() => target = Some(self.follow(at).ok_or(Refusal::Link)?),
                 // A pattern often matches a directory, which is not worth a warning.
                 Some(Refusal::Directory) if self.is_plain() => return Ok(None),
@@ -333,7 +332,6 @@ impl LogRoot {
                 "only gzip compression is supported; rotate with gzip, or exclude these files from the pattern".into()
             }
             Refusal::Denied => "grant read permission to the probe's user or one of its groups".into(),
-            Refusal::HardLink => "remove the other links, or keep the program that makes them from doing so".into(),
             Refusal::Fifo | Refusal::Socket | Refusal::Device | Refusal::Directory => {
                 format!("narrow the pattern, or {}", self.exclusion_advice())
             }

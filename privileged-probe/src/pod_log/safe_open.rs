@@ -1,8 +1,10 @@
 //! Opens a log file without leaving its root.
 //!
 //! [`Root::open_file`] resolves paths with `openat2` beneath the root and follows no symlink. It checks the file's type
-//! before and after a non-blocking open. Hard links are refused beneath a pod root, but are read among plain files.
-//! Every call goes through the [`Access`] of its path, so a network share that hangs yields [`Refusal::Hung`].
+//! before and after a non-blocking open. Every call goes through the [`Access`] of its path, so a network share that
+//! hangs yields [`Refusal::Hung`].
+//!
+//! A file may have other hard links, because AKS gives one to the log of every system pod.
 
 use super::shares::{Access, GuardedFile, Shares};
 use nix::dir::{Dir, OwningIter, Type};
@@ -30,8 +32,6 @@ pub(super) enum Refusal {
     Socket,
     Device,
     Directory,
-    /// The file has more than one hard link.
-    HardLink,
     /// The path leads outside the root.
     Outside,
     Denied,
@@ -62,7 +62,6 @@ impl Refusal {
             Refusal::Socket => "socket",
             Refusal::Device => "device",
             Refusal::Directory => "directory",
-            Refusal::HardLink => "hard_link",
             Refusal::Outside => "outside",
             Refusal::Denied => "denied",
             Refusal::Compression => "compression",
@@ -81,7 +80,6 @@ impl Refusal {
         match self {
             Refusal::Link => "its path has a symlink",
             Refusal::Fifo | Refusal::Socket | Refusal::Device | Refusal::Directory => "it is not a regular file",
-            Refusal::HardLink => "it is a container's log that has a hard link",
             Refusal::Outside => "it leads out of its directory",
             Refusal::Denied => "permission is denied",
             Refusal::Compression => "its compression is not supported",
@@ -182,16 +180,16 @@ impl Root {
 
     /// Opens a regular file beneath the root for reading, without blocking or following symlinks. Returns `None` if the
     /// file no longer exists.
-    pub(super) fn open_file(&self, path: &[u8], refuse_hard_links: bool) -> OpenResult {
+    pub(super) fn open_file(&self, path: &[u8]) -> OpenResult {
         let Some(meta) = self.stat_beneath(path)? else { return Ok(None) };
-        if let Some(refusal) = reject_reason(&meta, refuse_hard_links) {
+        if let Some(refusal) = reject_reason(&meta) {
             return Err(refusal);
         }
-        self.open_checked(path, refuse_hard_links)
+        self.open_checked(path)
     }
 
     /// Performs the second half of [`Root::open_file`], which detects a file that was swapped in after the first check.
-    fn open_checked(&self, path: &[u8], refuse_hard_links: bool) -> OpenResult {
+    fn open_checked(&self, path: &[u8]) -> OpenResult {
         let opened = self.call(path, move |root, path| {
             let flags = OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_NOFOLLOW | OFlag::O_NOCTTY;
             let file = match resolve(root, path, flags) {
@@ -202,7 +200,7 @@ impl Root {
                 Err(e) => return Err(refusal(e)),
             };
             let meta = file.metadata().map_err(|_| Refusal::Other)?;
-            match reject_reason(&meta, refuse_hard_links) {
+            match reject_reason(&meta) {
                 Some(refusal) => Err(refusal),
                 None => Ok(Some((file, meta))),
             }
@@ -262,9 +260,9 @@ fn refusal(e: Errno) -> Refusal {
 }
 
 /// Returns the reason why a file with this metadata must not be read, if there is one.
-pub(super) fn reject_reason(meta: &Metadata, refuse_hard_links: bool) -> Option<Refusal> {
+pub(super) fn reject_reason(meta: &Metadata) -> Option<Refusal> {
     match meta.file_type() {
-        kind if kind.is_file() => (refuse_hard_links && meta.nlink() > 1).then_some(Refusal::HardLink),
+        kind if kind.is_file() => None,
         kind if kind.is_symlink() => Some(Refusal::Link),
         kind if kind.is_fifo() => Some(Refusal::Fifo),
         kind if kind.is_socket() => Some(Refusal::Socket),
@@ -316,7 +314,7 @@ mod tests {
             let swapper = scope.spawn(|| swap(&pods.join("0.log"), &secret, &stop));
             for i in 0..200_000 {
                 // Half of the attempts skip the first check, as if the file had been swapped after it.
-                match if i % 2 == 0 { root.open_file(b"0.log", true) } else { root.open_checked(b"0.log", true) } {
+                match if i % 2 == 0 { root.open_file(b"0.log") } else { root.open_checked(b"0.log") } {
                     Ok(Some((file, _))) => _ = contents.insert(file.call(|file| io::read_to_string(file)).ok()),
                     Err(_) => refused += 1,
                     Ok(None) => {}

@@ -18,7 +18,7 @@ fn nothing_leaks(gateway: &FakeGateway) {
 }
 
 #[test]
-fn anything_but_a_regular_file_with_one_name_is_refused_with_its_reason() {
+fn anything_but_a_regular_file_is_refused_with_its_reason() {
     let node = Node::new();
     let gateway = FakeGateway::new();
     let secret = node.path("secret");
@@ -32,7 +32,6 @@ fn anything_but_a_regular_file_with_one_name_is_refused_with_its_reason() {
     mkfifo(&dir.join("6.log"), Mode::S_IRUSR).expect("create the FIFO");
     let _listener = UnixListener::bind(dir.join("7.log")).expect("bind the socket");
     fs::create_dir(dir.join("8.log")).expect("create the directory");
-    fs::hard_link(&secret, dir.join("9.log")).expect("create the hard link");
     let elsewhere = node.path("elsewhere");
     fs::create_dir_all(elsewhere.join("c")).expect("create the directory");
     append(&elsewhere.join("c/0.log"), SECRET);
@@ -52,7 +51,7 @@ fn anything_but_a_regular_file_with_one_name_is_refused_with_its_reason() {
     append(&dir.join("0.log"), "honest\n");
     let reader = Reader::start(&gateway, &node.options());
     gateway.until_text(&node.shown("0.log"), "honest\n");
-    for (reason, count) in [("link", 7), ("fifo", 1), ("socket", 1), ("directory", 1), ("hard_link", 1)] {
+    for (reason, count) in [("link", 7), ("fifo", 1), ("socket", 1), ("directory", 1)] {
         gateway.until_refused(reason, count);
     }
     if devices > 0 {
@@ -61,6 +60,23 @@ fn anything_but_a_regular_file_with_one_name_is_refused_with_its_reason() {
     reader.stop();
     nothing_leaks(&gateway);
     gateway.with(|held| assert_eq!(held.opened().count(), 1));
+}
+
+/// AKS gives the log of every system pod a second name, which outlives the pod.
+#[test]
+fn the_log_of_a_pod_is_read_to_its_end_although_it_has_another_hard_link() {
+    let node = Node::new();
+    let gateway = FakeGateway::new();
+    let log = node.container().join("0.log");
+    append(&log, "one\n");
+    fs::hard_link(&log, node.path("second-name")).expect("create the hard link");
+    let reader = Reader::start(&gateway, &node.options());
+    gateway.until_text(&node.shown("0.log"), "one\n");
+
+    append(&log, "two\n");
+    fs::remove_file(&log).expect("delete the file");
+    gateway.until_text(&node.shown("0.log"), "one\ntwo\n");
+    reader.stop();
 }
 
 #[test]

@@ -177,18 +177,20 @@ async fn running_containers_are_compared_with_those_that_are_read() {
     let (mut setup, probe) = setups(&sink, &format!("{{ pods: {{ relabel: [ {rule} ] }} }}"));
     setup.extra += &format!("kubernetes: {{ api: '{}', node: node-0 }}\n", api.url());
 
-    let [read, linked, without_file, mut unwanted] = [0, 1, 2, 3].map(generate::pod);
+    let [read, hard_linked, symlinked, without_file, mut unwanted] = [0, 1, 2, 3, 4].map(generate::pod);
     unwanted["metadata"]["labels"]["logs"] = "unwanted".into();
     let log_of = |pod: &Value| {
         let name = ["namespace", "name", "uid"].map(|key| text(&pod["metadata"], key)).join("_");
         probe.log_root.join(name).join("main/0.log")
     };
-    for pod in [&read, &linked] {
+    for pod in [&read, &hard_linked, &symlinked] {
         write_with_mode(&log_of(pod), &format!("{} stdout F started\n", now_text()), 0o644);
     }
-    fs::hard_link(log_of(&linked), probe.dir.join("second-name")).expect("create the link");
+    fs::hard_link(log_of(&hard_linked), probe.dir.join("second-name")).expect("create the link");
+    fs::rename(log_of(&symlinked), probe.dir.join("elsewhere.log")).expect("move the log");
+    std::os::unix::fs::symlink(probe.dir.join("elsewhere.log"), log_of(&symlinked)).expect("create the link");
     let on_another_node = generate::pod(generate::PODS_PER_NODE);
-    for pod in [&read, &linked, &without_file, &unwanted, &on_another_node] {
+    for pod in [&read, &hard_linked, &symlinked, &without_file, &unwanted, &on_another_node] {
         api.apply(pod.clone()).expect("apply the pod");
     }
 
@@ -196,9 +198,9 @@ async fn running_containers_are_compared_with_those_that_are_read() {
         let (_probe, _gateway) = (probe.start(), setup.start());
         let unread = wait_for_problem(&setup, "container_unread", text(&without_file["metadata"], "name"));
         assert_eq!(unread["count"], 1, "a container whose cause is known is not listed twice: {unread}");
-        let skipped = wait_for_problem(&setup, "file_skipped", text(&linked["metadata"], "name"));
-        assert!(text(&skipped, "text").contains("hard link"), "{skipped}");
-        assert_eq!(get(&setup, "problems")["coverage"][0]["text"], "logs of 1 of 4 containers (1 excluded)");
+        let skipped = wait_for_problem(&setup, "file_skipped", text(&symlinked["metadata"], "name"));
+        assert!(text(&skipped, "text").contains("symlink"), "{skipped}");
+        assert_eq!(get(&setup, "problems")["coverage"][0]["text"], "logs of 2 of 5 containers (1 excluded)");
     });
 }
 
