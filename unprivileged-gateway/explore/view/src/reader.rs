@@ -58,7 +58,10 @@ impl Readers {
         if let Some(view) = &view {
             // The view shows the same series that the first remote-write destination gets.
             let config = config.load();
-            view.translate_with(config.translate_options(config.send.remote_write.values().next()));
+            let mut options = config.translate_options(config.send.remote_write.values().next());
+            let is_member = config.cluster.as_ref().is_some_and(|cluster| cluster.enabled);
+            options.member = is_member.then(|| store.directory().node().to_string());
+            view.translate_with(options);
 
             let storage = Storage::of(&store, &config);
             view.restore_baselines(&storage.directory);

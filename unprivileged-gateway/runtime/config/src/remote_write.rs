@@ -34,7 +34,8 @@ pub struct RemoteWrite {
     /// allows UTF-8 names in `external_labels` and `write_relabel`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub names: Option<Names>,
-    /// Whether to send native histograms. If `false`, they are dropped and counted.
+    /// Whether to send native histograms. If `false`, they are dropped and counted. One that was scraped or came by
+    /// OTLP still gives `_count`, `_sum` and the bucket `+Inf`.
     #[serde(default = "yes")]
     pub native_histograms: bool,
     /// How OTLP metrics are converted to series.
@@ -92,6 +93,7 @@ impl Config {
             identifying: settings.instance_attributes,
             start_zeros: settings.start_zeros,
             has_replicas: self.cluster.is_some(),
+            member: None,
         }
     }
 }

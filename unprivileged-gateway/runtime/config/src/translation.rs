@@ -15,7 +15,8 @@ pub struct OtlpTranslation {
     /// The resource attributes that are always added to `instance`, to distinguish resources that differ only in them.
     pub instance_attributes: Vec<String>,
     /// Which counters and histograms get a sample of 0 at their start time. `restarts` covers sums of deltas and series
-    /// that have restarted. `all` also covers new cumulative series that started in the last 10 minutes.
+    /// that have restarted. `all` also covers new cumulative series that started in the last 10 minutes. `off`
+    /// also disables the samples that fill the gaps in a cluster member's sums.
     pub start_zeros: StartZeros,
 }
 

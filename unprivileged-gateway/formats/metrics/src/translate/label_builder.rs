@@ -68,6 +68,15 @@ impl LabelBuilder {
         self.pairs.push(self.pair([from, from, middle]));
     }
 
+    /// Adds a label, or appends the value after a `;` if the label already has another one.
+    pub(super) fn join(&mut self, name: &str, value: &[u8]) {
+        let earlier = self.pairs.iter().rfind(|pair| self.name(**pair) == name.as_bytes());
+        match earlier.map(|pair| self.value(*pair)).filter(|earlier| !earlier.is_empty() && *earlier != value) {
+            Some(earlier) => self.set(name, &[earlier, b";", value].concat()),
+            None => self.set(name, value),
+        }
+    }
+
     /// Returns the names and values that resulted from the last [`LabelBuilder::sort_and_dedup`].
     pub(super) fn labels(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         self.sorted.iter().map(|pair| (self.name(*pair), self.value(*pair)))

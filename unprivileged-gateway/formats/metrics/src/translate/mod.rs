@@ -1,8 +1,8 @@
 //! Translates OTLP metrics (`ExportMetricsServiceRequest`) to Prometheus series (`prometheus.WriteRequest`).
 //!
-//! The mapping is that of Prometheus' own OTLP receiver. Deltas become running sums ([`series_state`]), resources that
-//! would share an `instance` are kept apart ([`writers`]), and counters begin with a zero ([`start_zero`]). [`to_otlp`]
-//! is the other direction.
+//! The mapping is that of Prometheus' own OTLP receiver. Deltas become running sums ([`series_state`]), of which each
+//! member of a cluster has its own ([`member`]). Resources that would share an `instance` are kept apart ([`writers`]),
+//! and counters begin with a zero ([`start_zero`]). [`to_otlp`] is the other direction.
 //!
 //! **Deltas.** A running sum must survive a restart, or the receiver sees a false reset, and a request that is built
 //! again must have the same bytes. The state therefore depends only on the records and their order, not on a clock, the
@@ -26,6 +26,7 @@ mod classic;
 mod generations;
 mod identity;
 mod label_builder;
+mod member;
 mod native;
 mod options;
 mod point;
@@ -72,8 +73,8 @@ pub struct TranslateCounts {
     pub repeated: u32,
     /// The number of points that were skipped because they are more than ten minutes ahead of their receive time.
     pub too_far_ahead: u32,
-    /// The length of the leading output that holds zeros at start times. A receiver with newer samples may reject them,
-    /// so they must be sent first, in separate requests.
+    /// The length of the leading output that holds zeros at start times, and the samples that fill gaps. A receiver
+    /// with newer samples may reject them, so they must be sent first, in separate requests.
     pub zero_bytes: usize,
     /// The length of the trailing output that holds non-delta points older than the last one of their series. A
     /// receiver may reject them, so they must be sent in separate requests.

@@ -28,6 +28,8 @@ pub struct TranslateOptions {
     pub start_zeros: StartZeros,
     /// Whether other gateways translate requests of the same senders, and may see them in another order.
     pub has_replicas: bool,
+    /// In a cluster, this ID distinguishes the gateway's sums of deltas from those of the other members.
+    pub member: Option<String>,
 }
 
 impl TranslateOptions {

@@ -7,7 +7,7 @@ use super::series_state::{Added, CumulativeSum, Order};
 use super::series_writer::{Exemplar, milliseconds};
 use super::start_zero::StartZero;
 use super::walk::Walk;
-use super::{POINT_BYTES_MAX, STALE};
+use super::{POINT_BYTES_MAX, STALE, member};
 use crate::scrape::AHEAD_MAX_MS;
 use model::any_value::EncodeError;
 use model::proto::otlp::{
@@ -93,6 +93,11 @@ impl Walk<'_, '_> {
             self.writer.counts.too_far_ahead += 1;
             return Ok(None);
         }
+        if family.delta
+            && let Some(id) = &self.options.member
+        {
+            self.writer.point_labels.join(member::LABEL, id.as_bytes());
+        }
         if !self.writer.point_labels.sort_and_dedup() {
             self.reject_point("a series would have more than 128 labels, or one longer than 16 KiB");
             return Ok(None);
@@ -176,6 +181,12 @@ impl Walk<'_, '_> {
         // A gauge and a sum with the same name are one series.
         let key = self.writer.key(&series, 0);
         let recorded = if family.delta {
+            self.fill_gap(key, &common, |writer, sum| {
+                if let CumulativeSum::Number(sum) = sum {
+                    writer.sample((family.name, ""), None, *sum, common.at_ms);
+                }
+                Ok(())
+            })?;
             self.add_delta(key, family, &mut common, |before| match before {
                 Some(CumulativeSum::Number(sum)) => {
                     value += sum;
@@ -244,6 +255,12 @@ impl Walk<'_, '_> {
         }
         let key = self.key(family);
         let recorded = if family.delta {
+            self.fill_gap(key, &common, |writer, sum| match sum {
+                CumulativeSum::Classic(sum) if sum.has_bounds_of(histogram) => {
+                    sum.put(writer, family.name, &Common::default())
+                }
+                _ => Ok(()),
+            })?;
             self.add_delta(key, family, &mut common, |before| match before {
                 Some(CumulativeSum::Classic(mut sum)) if sum.has_bounds_of(histogram) => {
                     sum.add(histogram);
@@ -311,6 +328,18 @@ impl Walk<'_, '_> {
         }
         let key = self.key(family);
         let recorded = if family.delta {
+            self.fill_gap(key, &common, |writer, sum| {
+                if let CumulativeSum::Native(sum) = sum
+                    && sum.zero_threshold == histogram.zero_threshold
+                {
+                    let series = writer.begin((family.name, ""), None);
+                    for at_ms in &writer.gap_times {
+                        sum.put(writer.out, Reset::Unknown, *at_ms);
+                    }
+                    writer.end(series);
+                }
+                Ok(())
+            })?;
             self.add_delta(key, family, &mut common, |before| match before {
                 Some(CumulativeSum::Native(mut sum)) if sum.zero_threshold == histogram.zero_threshold => {
                     sum.add(histogram);

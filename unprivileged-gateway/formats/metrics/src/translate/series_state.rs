@@ -245,6 +245,12 @@ impl SeriesState {
         self.sums.get(key).map(|running| &running.sum)
     }
 
+    /// Returns a running sum and the time of its last sample, unless the current round has written that.
+    pub(super) fn sum_of_earlier_round(&self, key: LabelsHash) -> Option<(i64, &CumulativeSum)> {
+        let running = self.sums.get(key).filter(|running| running.mark.round != self.mark.round)?;
+        Some((running.at_ms, &running.sum))
+    }
+
     /// Whether there is no state that could affect the output.
     pub(super) fn is_empty(&self) -> bool {
         self.times.is_empty() && self.sums.is_empty() && self.writers.is_empty()

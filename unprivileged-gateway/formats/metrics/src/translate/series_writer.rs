@@ -27,6 +27,8 @@ pub(super) struct TimeSeriesWriter<'t, 'o> {
     /// The series of points that are older than the last one of their series.
     pub(super) late: &'t mut Vec<u8>,
     pub(super) is_late: bool,
+    /// While a gap is filled, each value is written at these times instead of its own.
+    pub(super) gap_times: Vec<i64>,
     pub(super) counts: TranslateCounts,
 }
 
@@ -71,12 +73,15 @@ impl TimeSeriesWriter<'_, '_> {
     }
 
     pub(super) fn value(&mut self, value: f64, at_ms: i64) {
-        let sample = wire::open(self.out, time_series::SAMPLES);
-        self.out.push(fixed64_key(sample::VALUE));
-        self.out.extend(value.to_le_bytes());
-        self.out.push(varint_key(sample::TIMESTAMP));
-        put_varint(self.out, at_ms as u64);
-        wire::close(self.out, sample);
+        let times = if self.gap_times.is_empty() { &[at_ms] } else { self.gap_times.as_slice() };
+        for at_ms in times {
+            let sample = wire::open(self.out, time_series::SAMPLES);
+            self.out.push(fixed64_key(sample::VALUE));
+            self.out.extend(value.to_le_bytes());
+            self.out.push(varint_key(sample::TIMESTAMP));
+            put_varint(self.out, *at_ms as u64);
+            wire::close(self.out, sample);
+        }
     }
 
     /// Writes a complete series with one sample.

@@ -12,7 +12,7 @@ use super::series_state::Before;
 use super::series_writer::TimeSeriesWriter;
 
 /// A zero is at most this much older than its point, because receivers reject old samples.
-const RECENT_MS: i64 = 600_000;
+pub(super) const RECENT_MS: i64 = 600_000;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StartZero {

@@ -74,6 +74,7 @@ pub(super) fn request(
         zeros,
         late,
         is_late: false,
+        gap_times: Vec::new(),
         counts: TranslateCounts::default(),
     };
     let mut walk = Walk {

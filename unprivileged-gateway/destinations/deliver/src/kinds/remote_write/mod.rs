@@ -22,6 +22,7 @@ use config::RemoteWrite;
 use http::HeaderMap;
 use http::header::CONTENT_ENCODING;
 use metrics::remote_write::Protocol;
+use metrics::translate::TranslateOptions;
 use model::envelope::FrameKind;
 use model::signal::Signal;
 use net::http::{NoReply, Reply, SetupError};
@@ -64,7 +65,10 @@ impl Destination for RemoteWrite {
 
 pub(super) fn open_encoder(to: &RemoteWrite, context: EncoderContext<'_>) -> Result<OpenEncoder, SetupError> {
     let options = options(to).map_err(|error| context.error(format!("write_relabel: {error}")))?;
-    let translation = context.settings.translation.clone();
+    let is_member = context.settings.gateways > 1;
+    // The ID belongs to the storage directory, as the sums do.
+    let member = is_member.then(|| context.store.directory().node().to_string());
+    let translation = TranslateOptions { member, ..context.settings.translation.clone() };
 
     Ok(Box::new(move |place, ledger| {
         Box::new(SeriesEncoder::new(options.clone(), translation.clone(), place, ledger.clone()))

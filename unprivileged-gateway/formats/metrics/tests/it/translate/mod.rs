@@ -1,5 +1,6 @@
 //! Checks the translation of OTLP metrics against a naive implementation and against examples.
 
+mod members;
 mod naive;
 mod official;
 mod resources;
