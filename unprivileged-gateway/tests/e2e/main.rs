@@ -22,6 +22,7 @@ mod edge_joining;
 mod edge_labels;
 mod edge_links;
 mod empty_profile;
+mod first_lists;
 mod four_signals;
 mod history;
 mod http_discovery;

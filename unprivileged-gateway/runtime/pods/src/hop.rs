@@ -12,7 +12,7 @@ pub const FORWARDER: &str = "bulkhead/forwarder";
 
 /// Substrings of collectors' container and image names. Names that are too short for a substring search are in
 /// [`COLLECTORS`].
-const COLLECTOR_PARTS: [&str; 9] = [
+const COLLECTOR_PARTS: [&str; 10] = [
     "opentelemetry-collector",
     "otel-collector",
     "otelcol",
@@ -22,6 +22,7 @@ const COLLECTOR_PARTS: [&str; 9] = [
     "jaeger-collector",
     "fluent-bit",
     "fluentd",
+    "bulkhead-gateway",
 ];
 const COLLECTORS: [&str; 2] = ["alloy", "vector"];
 const MESH_PROXIES: [&str; 5] = ["istio-proxy", "linkerd-proxy", "envoy", "consul-dataplane", "kuma-sidecar"];
@@ -63,7 +64,7 @@ impl Role {
             let is = |test: &dyn Fn(&str) -> bool| test(&container.name) || test(image_name(container));
             if is(&|name| COLLECTORS.contains(&name) || COLLECTOR_PARTS.iter().any(|part| name.contains(part))) {
                 role.has_collector = true;
-            } else if is(&|name| MESH_PROXIES.contains(&name)) {
+            } else if is_mesh_proxy(container) {
                 role.has_proxy = true;
             } else if !container.init && !is(&|name| COMPANIONS.contains(&name)) {
                 role.applications = role.applications.saturating_add(1);
@@ -83,6 +84,10 @@ impl Role {
             (Via::Collector, None) => self.applications <= u8::from(!self.has_collector),
         }
     }
+}
+
+pub fn is_mesh_proxy(container: &Container) -> bool {
+    MESH_PROXIES.contains(&container.name.as_str()) || MESH_PROXIES.contains(&image_name(container))
 }
 
 /// The last part of the image's path, without tag and digest.
@@ -111,7 +116,7 @@ mod tests {
     fn the_address_identifies_a_pod_with_a_sidecar_but_not_a_standalone_forwarder() {
         use Via::{Collector, Direct, Proxy};
         let collector = "main=registry:5000/otel/opentelemetry-collector-contrib:0.110.0@sha256:00";
-        let table: [(&[&str], &[Via]); 9] = [
+        let table: [(&[&str], &[Via]); 10] = [
             (&["app"], &[Direct]),
             (&["debt-collector=shop/vector-search:1"], &[Direct]),
             (&["app", "istio-proxy"], &[Direct, Proxy]),
@@ -120,6 +125,7 @@ mod tests {
             (&["proxy=envoyproxy/envoy:v1"], &[Direct]),
             (&[collector], &[]),
             (&[collector, "istio-proxy"], &[]),
+            (&["gateway=registry.example/bulkhead-gateway:1", "linkerd-proxy"], &[]),
             (&["main=grafana/alloy:v1", "config-reloader"], &[]),
         ];
         for (containers, expected) in table {

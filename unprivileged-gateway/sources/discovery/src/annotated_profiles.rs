@@ -21,6 +21,7 @@ use crate::{Job, Jobs, Settings, TargetDefaults};
 use config::{Pull, Relabel};
 use metrics::relabel::{Rule, RuleError, Rules};
 use model::labels::LabelsBuilder;
+use pods::hop::is_mesh_proxy;
 use pods::meta_labels::{sanitised, write_address};
 use pods::object::Pod;
 use std::sync::Arc;
@@ -123,7 +124,7 @@ fn is_enabled(pod: &Pod, profile: Profile) -> bool {
     !is_not_running && read(pod, profile, "scrape") == Some("true")
 }
 
-/// Returns the port to scrape if the pod names one or has only one.
+/// Returns the port to scrape if the pod names one, or has only one apart from those of a mesh's proxy.
 fn profile_port(pod: &Arc<Pod>, profile: Profile) -> Option<ProfilePort> {
     let mut declared =
         PodPort::all(pod, &Attached::default()).filter(|at| at.port().is_some_and(|port| port.protocol != "UDP"));
@@ -133,7 +134,9 @@ fn profile_port(pod: &Arc<Pod>, profile: Profile) -> Option<ProfilePort> {
         let at = PodPort::numbered(pod, port).unwrap_or_else(|| PodPort::without_port(pod));
         return Some(ProfilePort { at, port, profile });
     } else {
-        declared.next().filter(|_| declared.next().is_none())?
+        let (of_proxy, own): (Vec<_>, Vec<_>) = declared.partition(|at| is_mesh_proxy(&pod.containers[at.container]));
+        let [only] = <[PodPort; 1]>::try_from(if own.is_empty() { of_proxy } else { own }).ok()?;
+        only
     };
     let port = at.port()?.number;
     Some(ProfilePort { at, port, profile })
@@ -229,6 +232,20 @@ mod tests {
             ("profiles.grafana.com/goroutine.scrape", "false"),
         ]);
         assert_eq!(found, ["http://10.0.0.1:9090/debug/pprof/profile?seconds=14", "https://10.0.0.1:15000/heap"]);
+    }
+
+    #[test]
+    fn the_port_of_a_mesh_counts_only_if_the_pod_has_no_other() {
+        for (has_own_port, expected) in [(true, 9090), (false, 15000)] {
+            let mut pod = pod("shop", "web-1", "10.0.0.1", &[]);
+            for container in &mut pod.containers {
+                container.ports.retain(|port| port.name == "proxy" || has_own_port && port.name == "admin");
+                if container.ports.iter().any(|port| port.name == "proxy") {
+                    container.name = "istio-proxy".into();
+                }
+            }
+            assert_eq!(profile_port(&pod.into(), Profile::Cpu).map(|found| found.port), Some(expected));
+        }
     }
 
     #[test]

@@ -1,16 +1,17 @@
 //! Discovers targets from files in the format of Prometheus' `file_sd_configs`.
 //!
-//! Files are polled every [`POLL_INTERVAL`], which also works on network file systems. If a file cannot be read, its
-//! previous targets are kept and the error is reported.
+//! Files are polled every [`POLL_INTERVAL`], which also works on network file systems. A file that does not exist has
+//! no targets. If one cannot be read, its previous targets are kept. Both are reported.
 
 use crate::job_template::JobTemplate;
 use crate::target_groups::{self, Syntax};
-use crate::{JobRegistry, Jobs};
+use crate::{JobRegistry, Jobs, MissingReport};
 use config::FileSdJob;
 use config::FileVersion;
 use metrics::relabel::RuleError;
 use model::labels::Labels;
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::sleep;
@@ -55,7 +56,7 @@ impl FileSdProvider {
     }
 
     /// Publishes the jobs, and again whenever a file has changed.
-    pub async fn run(mut self, registry: JobRegistry, stop: CancellationToken) {
+    pub async fn run(mut self, registry: JobRegistry, missing: MissingReport, stop: CancellationToken) {
         let mut before = Jobs::new();
         loop {
             // Reading may block on an unresponsive disk.
@@ -73,6 +74,7 @@ impl FileSdProvider {
                 registry.replace_jobs("files", jobs.clone());
                 before = jobs;
             }
+            missing.set(self.0.iter().flat_map(PolledJob::paths_without_targets));
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = sleep(POLL_INTERVAL) => {}
@@ -90,6 +92,15 @@ impl PolledJob {
         let (found, problem) = self.files.poll();
         self.template.build_job(found, problem)
     }
+
+    /// A path is named by its number, because it may differ between the members of a cluster.
+    fn paths_without_targets(&self) -> Vec<String> {
+        let TargetFiles { paths, target_files } = &self.files;
+        let has_targets =
+            |path: &Path| target_files.iter().any(|(name, it)| is_named(path, name) && !it.found.is_empty());
+        let empty = (1..).zip(paths).filter(|(_, path)| !has_targets(path));
+        empty.filter_map(|(number, _)| self.template.shared_list(&format!("path {number}"))).collect()
+    }
 }
 
 impl TargetFiles {
@@ -101,16 +112,20 @@ impl TargetFiles {
     pub(super) fn poll(&mut self) -> (Vec<Labels>, Option<String>) {
         let mut problems = Vec::new();
         let mut named = BTreeSet::new();
+        let mut unlisted = Vec::new();
         for path in &self.paths {
             match matching(path) {
                 Ok(paths) => named.extend(paths),
-                Err(why) => problems.push(why),
+                Err(error) => {
+                    // The files of a directory that cannot be read may still exist.
+                    if error.kind() != ErrorKind::NotFound {
+                        unlisted.push(path);
+                    }
+                    problems.push(error.to_string());
+                }
             }
         }
-        // A deleted file loses its targets. If a directory cannot be read, its files may still exist, so they are kept.
-        if problems.is_empty() {
-            self.target_files.retain(|path, _| named.contains(path));
-        }
+        self.target_files.retain(|file, _| named.contains(file) || unlisted.iter().any(|path| is_named(path, file)));
         for path in named {
             self.target_files.entry(path.clone()).or_default().poll(&path);
         }
@@ -132,8 +147,13 @@ impl TargetFile {
                 self.found = found;
                 self.problem = None;
             }
-            Err(why) => {
-                let text = format!("{}: {why}; keeping its previous targets", path.display());
+            Err(error) => {
+                let text = if error.kind() == ErrorKind::NotFound {
+                    self.found.clear();
+                    format!("{} does not exist, so it has no targets", path.display())
+                } else {
+                    format!("{}: {error}; keeping its previous targets", path.display())
+                };
                 if self.problem.as_ref() != Some(&text) {
                     tracing::warn!("{text}");
                 }
@@ -144,19 +164,20 @@ impl TargetFile {
 }
 
 /// Returns the path itself, or all matching files if its last component has a `*`.
-fn matching(path: &Path) -> Result<Vec<PathBuf>, String> {
+fn matching(path: &Path) -> io::Result<Vec<PathBuf>> {
     if !path.file_name().is_some_and(|name| name.to_string_lossy().contains('*')) {
         return Ok(vec![path.to_owned()]);
     }
     let directory = path.parent().unwrap_or(Path::new("."));
     let pattern = path.to_owned();
     let files = config::slow_file::list(directory, FILES_MAX + 1, move |file| is_named(&pattern, file));
-    let files = files.map_err(|e| format!("cannot read the directory {}: {e}", directory.display()))?;
+    let files = files
+        .map_err(|e| io::Error::new(e.kind(), format!("cannot read the directory {}: {e}", directory.display())))?;
     if files.len() > FILES_MAX {
-        Err(format!("{} matches more than {FILES_MAX} files; merge them, or use more patterns", path.display()))
-    } else {
-        Ok(files)
+        let why = format!("{} matches more than {FILES_MAX} files; merge them, or use more patterns", path.display());
+        return Err(io::Error::other(why));
     }
+    Ok(files)
 }
 
 /// Whether `file` matches `path`, which may have a `*` in its last component.
@@ -171,12 +192,12 @@ pub(super) fn is_named(path: &Path, file: &Path) -> bool {
     name_matches && path.parent() == file.parent()
 }
 
-fn read(path: &Path) -> Result<Vec<Labels>, String> {
-    let text = config::text_file::read(path, FILE_BYTES_MAX).map_err(|e| e.to_string())?;
+fn read(path: &Path) -> io::Result<Vec<Labels>> {
+    let text = config::text_file::read(path, FILE_BYTES_MAX)?;
     let is_json = path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("json"));
     let from = path.display().to_string();
-    let listed =
-        target_groups::read(&text, if is_json { Syntax::Json } else { Syntax::Yaml }, ("__meta_filepath", &from))?;
+    let syntax = if is_json { Syntax::Json } else { Syntax::Yaml };
+    let listed = target_groups::read(&text, syntax, ("__meta_filepath", &from)).map_err(io::Error::other)?;
     if let Some(unknown) = listed.unknown_key {
         tracing::warn!("{from}: {unknown}; ignoring the key");
     }
@@ -211,6 +232,27 @@ mod tests {
             .iter()
             .map(|target| format!("{}/{}", target.labels.get("job"), target.labels.get("instance")))
             .collect()
+    }
+
+    #[test]
+    fn a_named_file_or_a_directory_that_is_deleted_has_no_targets_until_it_returns() {
+        for pattern in ["t.json", "*.json"] {
+            let directory = tempfile::tempdir().unwrap();
+            let targets = directory.path().join("targets");
+            let job = &mut files(&targets.join(pattern)).0[0];
+            for _ in 0..2 {
+                std::fs::create_dir(&targets).unwrap();
+                std::fs::write(targets.join("t.json"), r#"[{ "targets": ["a:1"] }]"#).unwrap();
+                let found = job.poll();
+                assert_eq!((instances(&found), &found.problem), (vec!["fleet/a:1".to_owned()], &None), "{pattern}");
+                assert!(job.paths_without_targets().is_empty());
+
+                std::fs::remove_dir_all(&targets).unwrap();
+                let deleted = job.poll();
+                assert!(deleted.targets.is_empty() && deleted.problem.is_some(), "{pattern}: {deleted:?}");
+                assert_eq!(job.paths_without_targets(), ["path 1 of files/fleet"]);
+            }
+        }
     }
 
     #[test]

@@ -10,7 +10,7 @@ use crate::job_template::JobTemplate;
 use crate::lookup::{ListSource, Lookup, LookupClients, LookupResult, TargetList};
 use crate::relabel_cache::RelabelCache;
 use crate::role::Found;
-use crate::{Job, JobRegistry, Jobs};
+use crate::{Job, JobRegistry, Jobs, MissingReport};
 use config::HttpSdJob;
 use futures_util::StreamExt;
 use metrics::relabel::RuleError;
@@ -55,7 +55,13 @@ impl HttpSdProvider {
     }
 
     /// Publishes the jobs, and again whenever a list has changed.
-    pub async fn run(mut self, clients: LookupClients, registry: JobRegistry, stop: CancellationToken) {
+    pub async fn run(
+        mut self,
+        clients: LookupClients,
+        registry: JobRegistry,
+        missing: MissingReport,
+        stop: CancellationToken,
+    ) {
         let earlier = registry.jobs();
         let mut jobs = Jobs::new();
         for job in &mut self.0 {
@@ -70,6 +76,8 @@ impl HttpSdProvider {
         let mut results = futures_util::stream::select_all(results.map(Box::pin).collect::<Vec<_>>());
         let mut has_result = vec![false; self.0.len()];
         loop {
+            let empty = self.0.iter().filter(|job| job.list.targets.is_empty());
+            missing.set(empty.filter_map(|job| job.template.shared_list("the list")));
             let (at, result) = tokio::select! {
                 () = stop.cancelled() => return,
                 Some(next) = results.next() => next,

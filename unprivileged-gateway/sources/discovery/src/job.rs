@@ -302,6 +302,11 @@ pub trait TargetOwnership: Send + Sync + 'static {
 
     /// Registers a scrape loop and its targets, for the status and the watchdog.
     fn watch(&self, _targets: crate::JobRegistry, _is_behind: IsBehind) {}
+
+    /// Returns where providers report the lists that this node lacks.
+    fn missing_lists(&self) -> crate::MissingLists {
+        crate::MissingLists::default()
+    }
 }
 
 /// Whether a scrape loop is behind its schedule at this time.

@@ -65,6 +65,11 @@ impl JobTemplate {
         job
     }
 
+    /// Returns the name under which one of the job's lists is reported as missing, unless every member has its own.
+    pub(super) fn shared_list(&self, list: &str) -> Option<String> {
+        self.settings.clustered.then(|| format!("{list} of {}", self.id))
+    }
+
     pub(super) fn ip_family(&self) -> Option<config::IpFamily> {
         self.settings.access.connection.family
     }

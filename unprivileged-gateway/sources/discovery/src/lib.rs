@@ -26,6 +26,7 @@ pub mod kubectl_output;
 pub mod kubernetes;
 mod list_watch_error;
 mod lookup;
+mod missing;
 pub mod monitor;
 mod object_cache;
 pub mod objects;
@@ -46,6 +47,7 @@ pub use access::{Access, Credential};
 pub use discovered::{DiscoveredTarget, Source, TargetDefaults};
 pub use job::{Dropped, Job, Limits, Protocol, Settings, SingleNode, Target, TargetOptions, TargetOwnership};
 pub use lookup::LookupClients;
+pub use missing::{MissingLists, MissingReport};
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

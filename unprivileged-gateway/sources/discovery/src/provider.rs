@@ -44,7 +44,7 @@ pub(crate) struct Scope {
 #[derive(Debug, Default)]
 pub(crate) struct Needs {
     pub(crate) scopes: BTreeSet<Scope>,
-    /// Lists of targets from outside Kubernetes, by a key that begins with the id of their job.
+    /// Lists of targets from outside Kubernetes, by a key that begins with the id of their job and their number.
     pub(crate) lookups: BTreeMap<String, Lookup>,
 }
 

@@ -3,7 +3,7 @@
 //! Names are resolved every 30 s. While DNS fails, the previous addresses are kept.
 
 use crate::job_template::JobTemplate;
-use crate::{JobRegistry, Jobs};
+use crate::{JobRegistry, Jobs, MissingReport};
 use config::{IpFamily, StaticJob, split_dns_target};
 use metrics::relabel::RuleError;
 use model::labels::Labels;
@@ -39,13 +39,14 @@ impl StaticProvider {
     }
 
     /// Publishes the jobs, and again whenever a name resolves differently. Returns if there is no name to resolve.
-    pub async fn run(mut self, registry: JobRegistry, stop: CancellationToken) {
+    pub async fn run(mut self, registry: JobRegistry, missing: MissingReport, stop: CancellationToken) {
         let has_names = self.jobs.iter().flat_map(|(_, targets)| targets).any(|target| is_name(target));
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
                 jobs = self.resolve_jobs() => registry.replace_jobs("static", jobs),
             }
+            missing.set(self.names_without_addresses());
             if !has_names {
                 return;
             }
@@ -54,6 +55,18 @@ impl StaticProvider {
                 () = sleep(REFRESH) => {}
             }
         }
+    }
+
+    fn names_without_addresses(&self) -> Vec<String> {
+        let mut names = Vec::new();
+        for (template, targets) in &self.jobs {
+            for target in targets.iter().filter(|target| is_name(target)) {
+                if self.known.get(&(target.clone(), template.ip_family())).is_none_or(Vec::is_empty) {
+                    names.extend(template.shared_list(target));
+                }
+            }
+        }
+        names
     }
 
     async fn resolve_jobs(&mut self) -> Jobs {

@@ -15,7 +15,7 @@ use discovery::file_sd::FileSdProvider;
 use discovery::http_sd::{self, HttpSdProvider};
 use discovery::kubernetes::{self, RetryDelays, WatchOutputs, WatchSettings};
 use discovery::static_targets::StaticProvider;
-use discovery::{Jobs, LookupClients, TargetOwnership};
+use discovery::{Jobs, LookupClients, MissingReport, TargetOwnership};
 use model::signal::Signal;
 use net::dns::DnsResolver;
 use std::collections::BTreeMap;
@@ -43,6 +43,11 @@ pub struct ScrapeServices {
 impl ScrapeServices {
     fn client(&self) -> &Client {
         self.targets.client.get_or_init(|| Client::new(self.budget.clone(), DnsResolver::system()))
+    }
+
+    /// Reports a provider's targets as missing. This must precede its task, or the cluster might not wait for them.
+    fn missing(&self, provider: &impl Component) -> MissingReport {
+        self.owner.missing_lists().report(&format!("the targets of {}", provider.name()))
     }
 
     /// Returns the clients with which discovery fetches lists of targets.
@@ -153,7 +158,7 @@ impl Component for StaticTargets {
     fn prepare(&self, services: &ScrapeServices, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
         let provider =
             StaticProvider::new(&self.0, DnsResolver::system()).map_err(|e| format!("scrape.static: {e}"))?;
-        Ok(until_stopped(stop, provider.run(services.targets.registry.clone(), stop.clone())))
+        Ok(until_stopped(stop, provider.run(services.targets.registry.clone(), services.missing(self), stop.clone())))
     }
 
     fn remove(&self, services: &ScrapeServices) {
@@ -175,7 +180,7 @@ impl Component for FileTargets {
 
     fn prepare(&self, services: &ScrapeServices, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
         let provider = FileSdProvider::new(&self.0).map_err(|e| format!("scrape.files: {e}"))?;
-        Ok(Task::shared(provider.run(services.targets.registry.clone(), stop.clone())).into())
+        Ok(Task::shared(provider.run(services.targets.registry.clone(), services.missing(self), stop.clone())).into())
     }
 
     fn remove(&self, services: &ScrapeServices) {
@@ -197,8 +202,8 @@ impl Component for HttpTargets {
 
     fn prepare(&self, services: &ScrapeServices, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
         let provider = HttpSdProvider::new(&self.0).map_err(|e| format!("scrape.http: {e}"))?;
-        Ok(Task::shared(provider.run(services.lookup_clients(), services.targets.registry.clone(), stop.clone()))
-            .into())
+        let registry = services.targets.registry.clone();
+        Ok(Task::shared(provider.run(services.lookup_clients(), registry, services.missing(self), stop.clone())).into())
     }
 
     fn remove(&self, services: &ScrapeServices) {
@@ -243,7 +248,7 @@ impl Component for KubernetesDiscovery {
 
     fn prepare(&self, services: &ScrapeServices, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
         let settings = self.0.clone();
-        let outputs = services.watched.clone();
+        let outputs = WatchOutputs { missing: services.missing(self), ..services.watched.clone() };
         let clients = services.lookup_clients();
         Ok(until_stopped(
             stop,

@@ -6,6 +6,7 @@
 //! meanwhile.
 
 use super::backlog::BacklogReporter;
+use super::first_lists::FirstLists;
 use super::seeds::{Lookup, Seeds};
 use super::transport::{self, GossipTransport};
 use super::watchdog::Watchdog;
@@ -28,7 +29,7 @@ const LOOKUP_MISSING: Duration = Duration::from_secs(10);
 const LOOKUP_STEADY: Duration = Duration::from_secs(60);
 /// The maximum number of unknown addresses that are contacted at a time. Those that respond know the others.
 const QUERIED_MAX: usize = 8;
-/// The interval at which the watchdog and the backlogs are checked.
+/// The interval at which the watchdog, the lists of targets and the backlogs are checked.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// The time for gossiping the terminating state, and then for repeatedly announcing the departure.
 const TERMINATING: Duration = Duration::from_millis(200);
@@ -53,6 +54,7 @@ pub struct Engine {
     introduced: bool,
     requested: bool,
     watchdog: Watchdog,
+    first_lists: FirstLists,
     backlog: BacklogReporter,
     next_watch: Instant,
     state: MemberState,
@@ -82,6 +84,7 @@ impl Engine {
             requested: false,
             seeds,
             watchdog: Watchdog::default(),
+            first_lists: FirstLists::new(),
             backlog: BacklogReporter::default(),
             next_watch: now,
             state: MemberState::Viewer,
@@ -243,13 +246,15 @@ impl Engine {
         membership.joining.store(!is_joined && !is_late, Ordering::SeqCst);
     }
 
-    /// This member is a participant while its configuration is served, the others know about it, and the scrape loop
-    /// keeps up.
+    /// This member is a participant while its configuration is served, the others know about it, it knows their
+    /// targets, and the scrape loop keeps up.
     fn update_role(&mut self, membership: &Membership) {
         self.introduced |= !self.is_alone() || (self.requested && self.calls.is_empty());
         let behind = self.cluster.0.registries.lock().iter().any(|(_, is_behind)| is_behind(Instant::now()));
         let unfit = self.watchdog.update(Instant::now(), behind);
-        let fit = self.introduced && membership.serving.load(Ordering::SeqCst) && !unfit;
+        let awaited = self.first_lists.awaited(&self.cluster, self.state == MemberState::Participant);
+        let fit = self.introduced && membership.serving.load(Ordering::SeqCst) && !unfit && awaited.is_empty();
+        *membership.awaited_lists.lock() = awaited;
         if membership.terminating.load(Ordering::SeqCst) {
             self.look_up_within(LOOKUP_URGENT);
             return self.enter(membership, MemberState::Terminating);

@@ -11,6 +11,7 @@ mod backlog;
 mod calls;
 mod engine;
 mod events;
+mod first_lists;
 mod key_file;
 mod owners;
 mod seeds;
@@ -30,7 +31,7 @@ use ::cluster::{Member, MemberInfo, MemberState, Name, Node, Refused, Ring, Secr
 use arc_swap::ArcSwap;
 use config::{Config, SecretError, Transport};
 use discovery::job::IsBehind;
-use discovery::{JobRegistry, TargetOwnership};
+use discovery::{JobRegistry, MissingLists, TargetOwnership};
 use events::EventLog;
 use net::bind::BindError;
 use net::client_tls::ClientTlsError;
@@ -81,6 +82,7 @@ struct Inner {
     event_log: Mutex<EventLog>,
     /// The registries of clustered jobs, each with a check whether its scrape loop is behind.
     registries: Mutex<Vec<(JobRegistry, IsBehind)>>,
+    missing_lists: MissingLists,
     /// This is `None` on a standalone gateway.
     hand_over: Option<HandOverInfo>,
 }
@@ -125,6 +127,8 @@ struct Membership {
     has_left: AtomicBool,
     /// This member is not ready because it has not found the others yet. Once false, it stays false.
     joining: AtomicBool,
+    /// The lists of targets because of which this member is a viewer.
+    awaited_lists: Mutex<BTreeSet<String>>,
     /// The addresses of `cluster.join` at which another member is expected, as of the last lookup.
     expected: Mutex<BTreeSet<SocketAddr>>,
     /// The expected hosts that have sent a message with another key, and when they did so last.
@@ -148,7 +152,7 @@ struct MembershipTable {
 /// The reason why this member scrapes no clustered targets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum InactiveReason {
-    /// The member is starting or stopping, or its watchdog has deactivated it.
+    /// The member is starting or stopping, lacks a list of targets, or its watchdog has deactivated it.
     NotReady,
     /// The cluster has fewer members than `cluster.wait_for_size`.
     Waiting { present: usize },
@@ -196,6 +200,7 @@ impl Cluster {
             changes: watch::Sender::new(0),
             event_log: Mutex::default(),
             registries: Mutex::default(),
+            missing_lists: MissingLists::default(),
             hand_over,
         }))
     }
@@ -247,6 +252,7 @@ impl Cluster {
             terminating: AtomicBool::new(false),
             has_left: AtomicBool::new(false),
             joining: AtomicBool::new(!seeds.is_empty() && !cluster.join_timeout().is_zero()),
+            awaited_lists: Mutex::default(),
             expected: Mutex::default(),
             other_keys: Mutex::default(),
             calls: AtomicUsize::new(0),
@@ -392,7 +398,10 @@ impl Cluster {
         let calls = membership.node.lock().open_calls(request);
         if let Some(calls) = calls {
             let (batch, ticket) = calls.map_err(|why| membership.refused(from, why)).ok()?;
-            let is_accepted = self.receive_calls(&batch).await;
+            let is_accepted = match batch.first() {
+                Some(&first_lists::QUESTION) => first_lists::answer(&batch, &self.0.missing_lists.names()),
+                _ => self.receive_calls(&batch).await,
+            };
             return Some(membership.node.lock().seal_receipt(ticket, is_accepted));
         }
         let response = membership.node.lock().exchange(membership.origin.elapsed(), from, request);
@@ -438,6 +447,10 @@ impl Cluster {
 impl TargetOwnership for Cluster {
     fn watch(&self, targets: JobRegistry, is_behind: IsBehind) {
         self.0.registries.lock().push((targets, is_behind));
+    }
+
+    fn missing_lists(&self) -> MissingLists {
+        self.0.missing_lists.clone()
     }
 
     fn owns(&self, key: u64) -> bool {

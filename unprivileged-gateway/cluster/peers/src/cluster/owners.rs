@@ -149,13 +149,19 @@ impl Owners {
 
 impl Cluster {
     async fn send_batch(&self, to: SocketAddr, batch: &[u8]) -> Fate {
-        let Some(membership) = &self.0.membership else { return Fate::Refused };
-        let Some((request, ticket)) = membership.node.lock().seal_calls(to, batch) else { return Fate::Refused };
-        match membership.gossip.exchange(to, request).await {
-            Ok(response) if membership.node.lock().is_accepted(ticket, &response) => Fate::Accepted,
+        match self.ask(to, batch).await {
+            Ok(true) => Fate::Accepted,
             Err(ExchangeError::Timeout) => Fate::Unknown,
-            Ok(_) | Err(ExchangeError::Failed(_)) => Fate::Refused,
+            Ok(false) | Err(ExchangeError::Failed(_)) => Fate::Refused,
         }
+    }
+
+    /// Sends a batch or a question to a member, and returns whether that accepts it.
+    pub(super) async fn ask(&self, to: SocketAddr, batch: &[u8]) -> Result<bool, ExchangeError> {
+        let Some(membership) = &self.0.membership else { return Ok(false) };
+        let Some((request, ticket)) = membership.node.lock().seal_calls(to, batch) else { return Ok(false) };
+        let response = membership.gossip.exchange(to, request).await?;
+        Ok(membership.node.lock().is_accepted(ticket, &response))
     }
 
     pub(super) fn is_terminating(&self) -> bool {

@@ -19,9 +19,9 @@ use tokio::time::{Instant, timeout_at};
 const COMPARE_MAX: Duration = Duration::from_millis(2500);
 /// The maximum number of targets that one owner query lists.
 const MATCHES_MAX: usize = 100;
-/// The maximum number of orphaned WALs that the notice lists.
-const ORPHANS_NAMED_MAX: usize = 10;
-/// A new member has joined within this time after it has got its address.
+/// The maximum number of orphaned WALs, or of missing lists, that the notice names.
+const NAMED_MAX: usize = 10;
+/// A new member has joined and has its lists within this time after it has got its address.
 const JOINING: Duration = Duration::from_secs(45);
 
 fn peer(member: &Member) -> Peer {
@@ -31,6 +31,16 @@ fn peer(member: &Member) -> Peer {
         addr: info.addr.to_string(),
         is_self: member.is_self,
         state: info.state.as_str().to_owned(),
+    }
+}
+
+impl Membership {
+    fn lists_notice(&self) -> Option<String> {
+        let named: Vec<String> = self.awaited_lists.lock().iter().take(NAMED_MAX).cloned().collect();
+        if named.is_empty() {
+            return None;
+        }
+        Some(format!("the other members scrape this member's share of the targets until it has {}", named.join(", ")))
     }
 }
 
@@ -120,8 +130,11 @@ impl Cluster {
     /// Reports why this member scrapes no clustered targets, or may scrape the wrong ones.
     pub fn observe(&self, observed: &mut Observations) {
         if let Some(notice) = self.targets_notice() {
-            let remedy =
-                "Check that the other members run, reach this one, and have the same name and key of the cluster.";
+            let remedy = if self.0.membership.as_ref().and_then(Membership::lists_notice).as_ref() == Some(&notice) {
+                "Let this member read those lists. Its other problems and its log have the errors."
+            } else {
+                "Check that the other members run, reach this one, and have the same name and key of the cluster."
+            };
             observed.add(Finding::new(Kind::ClusterIncomplete, "cluster", notice, remedy).after(JOINING));
         }
     }
@@ -142,9 +155,12 @@ impl Cluster {
     }
 
     /// Returns why this member is not ready. If a roll-out continued now, it could stop the only member that knows the
-    /// others.
+    /// others, or the targets.
     pub fn awaited(&self) -> Option<String> {
-        let membership = self.0.membership.as_ref().filter(|membership| membership.joining.load(Ordering::SeqCst))?;
+        let membership = self.0.membership.as_ref()?;
+        if !membership.joining.load(Ordering::SeqCst) {
+            return membership.lists_notice().filter(|_| membership.origin.elapsed() < JOINING);
+        }
         let limit = model::quantity::print_duration(membership.config.join_timeout());
         Some(format!("joining: waiting for other members of the cluster for at most {limit} (cluster.join_timeout)"))
     }
@@ -163,7 +179,7 @@ impl Cluster {
         let describe = |orphan: &OrphanedLog| {
             format!("{} ({} {})", orphan.node, orphan.records, if orphan.records == 1 { "record" } else { "records" })
         };
-        let mut named: Vec<String> = orphans.iter().take(ORPHANS_NAMED_MAX).map(describe).collect();
+        let mut named: Vec<String> = orphans.iter().take(NAMED_MAX).map(describe).collect();
         if orphans.len() > named.len() {
             named.push(format!("and {} more", orphans.len() - named.len()));
         }
@@ -194,7 +210,9 @@ impl Cluster {
             _ if table.members.len() < 2 && absent > 0 => {
                 Some(format!("alone in the cluster, but {absent} more expected (cluster.join)"))
             }
-            Some(InactiveReason::NotReady) => Some("this member currently scrapes no clustered targets".to_owned()),
+            Some(InactiveReason::NotReady) => membership
+                .lists_notice()
+                .or_else(|| Some("this member currently scrapes no clustered targets".to_owned())),
             None if absent > 0 => Some(format!(
                 "{absent} of the addresses behind cluster.join did not respond; if a gateway runs there, the network \
                  is partitioned, and both sides scrape every target"

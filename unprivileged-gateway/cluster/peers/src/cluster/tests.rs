@@ -3,7 +3,7 @@
 use super::*;
 use config::{FakeEnvironment, Request, load};
 use discovery::relabel::{self, TargetDefaults};
-use discovery::{Jobs, Settings as JobSettings};
+use discovery::{Jobs, MissingReport, Settings as JobSettings};
 use model::labels::Labels;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -41,15 +41,21 @@ fn registry() -> JobRegistry {
 }
 
 fn start_member(name: &str, join: &[&TestMember], more: &str) -> TestMember {
+    start_lacking(name, join, more, &[]).0
+}
+
+fn start_lacking(name: &str, join: &[&TestMember], more: &str, lists: &[&str]) -> (TestMember, MissingReport) {
     let join: Vec<String> = join.iter().map(|other| format!("'{}'", other.address())).collect();
     let config = config(name, &format!(", join: [ {} ]{more}", join.join(", ")));
     let (cluster, engine) = Cluster::open(&config, SocketAddr::from(([127, 0, 0, 1], 12345)), None).unwrap();
     cluster.watch(registry(), Box::new(|_| false));
+    let missing = cluster.missing_lists().report("");
+    missing.set(lists.iter().map(|name| (*name).to_owned()));
     let stopped = CancellationToken::new();
     let stop = stopped.clone().drop_guard();
     let engine = tokio::spawn(engine.unwrap().run(stopped));
     cluster.activate();
-    TestMember { cluster, stop, engine }
+    (TestMember { cluster, stop, engine }, missing)
 }
 
 impl TestMember {
@@ -98,6 +104,50 @@ async fn every_target_has_one_owner_as_members_change() {
     assert!(keys.iter().all(|key| first.cluster.owns(*key) != second.cluster.owns(*key)));
     let events = first.cluster.shown().events;
     assert!(events.iter().any(|event| &*event.member == "n3" && event.what == "left"), "{events:?}");
+}
+
+#[tokio::test]
+async fn a_new_member_waits_for_the_lists_that_a_participant_has_and_for_no_other() {
+    let (first, _dead) = start_lacking("n1", &[], "", &["dead"]);
+    first.sees(1).await;
+    let (second, missing) = start_lacking("n2", &[&first], "", &["dead", "pods"]);
+    second.sees(1).await;
+    // A member that starts later has joined by now, and the second one still waits.
+    let third = start_lacking("n3", &[&first], "", &["dead"]);
+    second.sees(2).await;
+    assert!(first.cluster.has_participant("n1") && !second.cluster.has_participant("n2"));
+    assert!(second.cluster.awaited().is_some_and(|why| why.ends_with("until it has dead, pods")));
+
+    missing.set(["dead".to_owned()]);
+    for member in [&first, &second, &third.0] {
+        member.sees(3).await;
+    }
+    assert_eq!((second.cluster.awaited(), second.cluster.notice()), (None, None));
+}
+
+#[tokio::test]
+async fn a_member_without_its_lists_works_only_while_no_other_has_them() {
+    let (blind, _pods) = start_lacking("n1", &[], "", &["pods"]);
+    blind.sees(1).await;
+    let informed = start_member("n2", &[&blind], "");
+    let owns_all = |member: &TestMember| (0..64).all(|n| member.cluster.owns(n << 58));
+    let has_stepped_back = || informed.cluster.peers().len() == 2 && owns_all(&informed);
+    testkit::eventually_async("the first member steps back", TIMEOUT, has_stepped_back).await;
+
+    informed.stop.token().cancel();
+    testkit::eventually_async("it takes over again", TIMEOUT, || owns_all(&blind)).await;
+}
+
+#[test]
+fn two_participants_never_step_back_for_each_other() {
+    let sets: Vec<BTreeSet<String>> =
+        (0..8).map(|bits| (0..3).filter(|list| bits >> list & 1 == 1).map(|list| list.to_string()).collect()).collect();
+    let may_work = |own, other| first_lists::answer(&first_lists::question(own, true), other);
+    for one in &sets {
+        for other in &sets {
+            assert!(may_work(one, other) || may_work(other, one), "{one:?} {other:?}");
+        }
+    }
 }
 
 #[tokio::test]

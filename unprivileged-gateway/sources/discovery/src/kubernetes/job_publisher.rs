@@ -106,19 +106,19 @@ impl JobPublisher {
     async fn publish(&mut self) {
         self.changed = false;
         let mut build_time = Duration::ZERO;
-        let jobs = loop {
+        let (jobs, missing_lists) = loop {
             let builder = self.builder.clone();
             let earlier = self.published.clone();
             let started = Instant::now();
             let build = move || builder.lock().jobs(&earlier);
-            let Ok(jobs) = tokio::task::spawn_blocking(build).await else {
+            let Ok(built) = tokio::task::spawn_blocking(build).await else {
                 tracing::error!("building scrape jobs panicked; keeping the previous jobs");
                 return;
             };
             build_time += started.elapsed();
             let missing = self.builder.lock().secret_cache.missing();
             if missing.is_empty() {
-                break jobs;
+                break built;
             }
             let read = secrets::read(&self.client, missing).await;
             self.builder.lock().secret_cache.put(read);
@@ -129,6 +129,11 @@ impl JobPublisher {
             Some(RejectedMonitor { id: job.id.to_string(), why })
         });
         self.outputs.status.monitors(jobs.len(), rejected.collect());
+        self.replace_jobs(jobs);
+        self.outputs.missing.set(missing_lists);
+    }
+
+    fn replace_jobs(&mut self, jobs: Jobs) {
         let pair = |(old, new): (&Arc<Job>, &Arc<Job>)| Arc::ptr_eq(old, new);
         if self.published.len() == jobs.len() && self.published.values().zip(jobs.values()).all(pair) {
             return;
@@ -161,30 +166,35 @@ impl JobPublisher {
 }
 
 impl JobBuilder {
-    /// Adjusts the watches to the providers' needs, and returns all jobs. A provider that is waiting for a list keeps
-    /// its jobs from `earlier`.
-    fn jobs(&mut self, earlier: &Jobs) -> Jobs {
+    /// Adjusts the watches to the providers' needs, and returns all jobs with the names of the lists that they lack.
+    /// A provider that is waiting for a list keeps its jobs from `earlier`.
+    fn jobs(&mut self, earlier: &Jobs) -> (Jobs, Vec<String>) {
         let JobBuilder { providers, watches, secret_cache } = self;
         let inputs = Inputs { caches: &watches.caches, lists: &watches.lists, secrets: secret_cache };
         let needs: Vec<Needs> = providers.iter_mut().map(|provider| provider.needs(&inputs)).collect();
         watches.reconcile(&needs);
         let inputs = Inputs { caches: &watches.caches, lists: &watches.lists, secrets: secret_cache };
         let mut jobs = Jobs::new();
+        let mut missing = Vec::new();
         let mut is_complete = true;
         for (provider, needs) in providers.iter_mut().zip(&needs) {
             if watches.is_complete(needs) {
                 jobs.extend(provider.jobs(&inputs));
-            } else {
-                is_complete = false;
-                jobs.extend(
-                    earlier.iter().filter(|(id, _)| provider.owns(id)).map(|(id, job)| (id.clone(), job.clone())),
-                );
+                missing.extend(watches.missing(needs));
+                continue;
             }
+            is_complete = false;
+            let mut kept = earlier.iter().filter(|(id, _)| provider.owns(id)).peekable();
+            if kept.peek().is_none() {
+                missing.extend(watches.missing(needs));
+            }
+            jobs.extend(kept.map(|(id, job)| (id.clone(), job.clone())));
         }
         // A waiting provider has not requested its credentials in this round, but will need them again.
         if is_complete {
             secret_cache.keep_used();
         }
-        jobs
+        missing.extend(secret_cache.unreadable());
+        (jobs, missing)
     }
 }

@@ -30,7 +30,7 @@ pub use status::Status;
 pub use transport::TransportError;
 pub use watch::RetryDelays;
 
-use crate::{JobRegistry, LookupClients, enabled_providers, wire};
+use crate::{JobRegistry, LookupClients, MissingReport, enabled_providers, wire};
 use client::ApiLocation;
 use config::{Role, RoleObjects};
 use job_publisher::{JobBuilder, JobPublisher};
@@ -57,6 +57,7 @@ pub struct WatchOutputs {
     /// The jobs of pods that serve profiles.
     pub profiles: JobRegistry,
     pub status: Status,
+    pub missing: MissingReport,
 }
 
 impl WatchOutputs {
@@ -102,10 +103,14 @@ pub async fn run(config: &WatchSettings, outputs: WatchOutputs, clients: LookupC
         Vec::new()
     });
     job_publisher::remove_other_jobs(&providers, &outputs);
+    if providers.is_empty() {
+        outputs.missing.set([]);
+    }
     let feed = Arc::new(PodFeed::new(config, outputs.pods.clone()));
     let is_needed = !providers.is_empty() || config.reads_events;
     let Some(client) = connect(config, &outputs, &feed, delays, is_needed).await else {
         job_publisher::remove_other_jobs(&[], &outputs);
+        outputs.missing.set([]);
         return outputs.pods.watched(false);
     };
     // This is read first, since `pod_metadata` may put empty registries in front of the real ones.

@@ -101,6 +101,11 @@ impl SecretCache {
         self.held.retain(|object, _| used.contains(object));
     }
 
+    /// Returns the names of the objects that could not be read.
+    pub(super) fn unreadable(&self) -> impl Iterator<Item = String> {
+        self.held.iter().filter(|(_, held)| held.problem.is_some()).map(|(object, _)| object.to_string())
+    }
+
     /// Returns all cached keys.
     pub(super) fn held(&self) -> BTreeMap<ObjectRef, BTreeSet<String>> {
         self.held.iter().map(|(object, held)| (object.clone(), held.keys.keys().cloned().collect())).collect()

@@ -209,6 +209,27 @@ impl WatchSet {
             && needs.lookups.keys().all(|key| self.lists.contains_key(key))
     }
 
+    /// Returns the names of the watches in `needs` that have not been listed, and of the lookups without targets. A
+    /// kind that the server does not know is not missing, because no other gateway has its objects either.
+    pub(super) fn missing(&self, needs: &Needs) -> Vec<String> {
+        let mut names = Vec::new();
+        for scope in needs.scopes.iter().flat_map(|need| self.serving(need)) {
+            let watch = self.watches.get(&scope);
+            if !watch.is_some_and(|watch| watch.is_listed || watch.refusal == Some(ListWatchError::Absent)) {
+                let place = scope.namespace.as_deref().unwrap_or("all namespaces");
+                names.push(format!("the {} of {place}", scope.resource.plural()));
+            }
+        }
+        let is_empty = |key: &&String| self.lists.get(*key).is_none_or(|list| list.targets.is_empty());
+        for key in needs.lookups.keys().filter(is_empty) {
+            // The rest of the key may be a URL with a credential.
+            let mut words = key.split(' ');
+            let (job, number) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
+            names.push(format!("list {number} of {job}"));
+        }
+        names
+    }
+
     /// Applies a report, and returns whether jobs may have changed.
     pub(super) fn apply(&mut self, Report(number, update): Report) -> bool {
         let scope = match update {

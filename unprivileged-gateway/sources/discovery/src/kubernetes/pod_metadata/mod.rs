@@ -53,7 +53,9 @@ pub(super) fn start(
     {
         if outputs.pods.chosen().for_target(target).is_some() {
             let labelled = std::mem::take(registry);
-            tasks.spawn(targets::label(registry.clone(), labelled, outputs.pods.clone(), target, changes.clone()));
+            let missing = outputs.missing.another(targets::LABELS);
+            let pods = outputs.pods.clone();
+            tasks.spawn(targets::label(registry.clone(), labelled, pods, target, changes.clone(), missing));
         }
     }
     (outputs, tasks)

@@ -3,7 +3,7 @@
 //! This happens after relabelling and never replaces a label. The labels are part of a target's key, so a changed value
 //! ends the old series as a change by relabelling does. Unchanged jobs and targets keep their `Arc`.
 
-use crate::{Job, JobRegistry, Jobs, Target};
+use crate::{Job, JobRegistry, Jobs, MissingReport, Target};
 use model::pod_metadata::{MetadataSource, MetadataTarget, SourceObject};
 use pods::PodIndex;
 use pods::chosen::Selection;
@@ -15,6 +15,8 @@ use tokio::sync::watch;
 
 /// How long jobs wait for the first lists of namespaces and nodes, so that series do not begin without their labels.
 const FIRST_LISTS_TIMEOUT: Duration = Duration::from_secs(10);
+/// The name of those lists while they are missing. Without them, a target has another key than on the other members.
+pub(super) const LABELS: &str = "the labels of namespaces and nodes";
 
 /// Publishes the jobs of `found` to `labelled`, and again whenever `changes` reports a namespace or a node.
 pub(super) async fn label(
@@ -23,6 +25,7 @@ pub(super) async fn label(
     pods: PodIndex,
     target: MetadataTarget,
     changes: watch::Sender<()>,
+    missing: MissingReport,
 ) {
     let Some(selection) = pods.chosen().for_target(target) else { return };
     let mut jobs = found.changes();
@@ -35,12 +38,14 @@ pub(super) async fn label(
     let mut labeller = Labeller { selection, jobs: HashMap::new() };
     let mut objects_changed = false;
     loop {
+        let is_awaited = pods.chosen().is_awaited();
         let providers = jobs.borrow_and_update().clone();
         let mut before = std::mem::take(&mut labeller.jobs);
         for (provider, jobs) in providers {
             let label = |(id, job): (&Arc<str>, _)| (id.clone(), labeller.job(job, before.remove(id), objects_changed));
             labelled.replace_jobs(provider, jobs.iter().map(label).collect::<Jobs>());
         }
+        missing.set(is_awaited.then(|| LABELS.to_owned()));
         // `found` and `changes` are held here, so neither channel closes.
         objects_changed = tokio::select! {
             _ = jobs.changed() => false,
@@ -163,7 +168,14 @@ mod tests {
         found.replace_jobs("test", Jobs::from([("j".into(), Arc::new(Job::new("j", Settings::default(), targets)))]));
         let changes = watch::Sender::new(());
         let mut published = labelled.changes();
-        tokio::spawn(label(found, labelled.clone(), pods.clone(), MetadataTarget::Scrapes, changes.clone()));
+        tokio::spawn(label(
+            found,
+            labelled.clone(),
+            pods.clone(),
+            MetadataTarget::Scrapes,
+            changes.clone(),
+            MissingReport::default(),
+        ));
         let mut set_team = async |team: &str| {
             tokio::task::yield_now().await;
             assert!(
