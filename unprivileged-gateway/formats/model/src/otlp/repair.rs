@@ -1,17 +1,20 @@
 //! Repairs a request, so that one invalid record does not cause the whole batch to be rejected.
 //!
-//! Invalid UTF-8 becomes U+FFFD, and IDs are converted to OTLP's lengths ([`crate::ids`]). Records that cannot be
-//! decoded and spans without a usable ID are dropped and counted. Damage outside a record cannot be repaired.
+//! Invalid UTF-8 becomes U+FFFD, and IDs are converted to OTLP's lengths ([`crate::ids`]). A value is left
+//! empty where it is nested too deeply. Records that cannot be decoded and spans without a usable ID are dropped and
+//! counted. Other damage outside a record cannot be repaired.
 
-use super::schema::{FieldType, MessageSchema};
+use super::schema::{ANY_VALUE, FieldType, MessageSchema};
 use super::{RequestKind, check_message};
 use crate::wire::{self, LEN, NESTING_MAX, Value, WireError};
 
-/// Counts the records that a repair dropped.
+/// Counts what a repair has dropped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Repair {
     pub without_id: u32,
     pub malformed: u32,
+    /// The number of values that were left empty, while their records were kept.
+    pub omitted_values: u32,
     /// The error of the first malformed record.
     pub first_error: String,
 }
@@ -79,6 +82,11 @@ impl Copier<'_> {
     fn inner(&mut self, bytes: &[u8], shape: &'static MessageSchema, levels: u32) -> Result<bool, WireError> {
         let start = self.out.len();
         match self.message(bytes, shape, levels) {
+            Err(WireError::Depth) if std::ptr::eq(shape, &ANY_VALUE) => {
+                self.out.truncate(start);
+                self.repair.omitted_values += 1;
+                return Ok(true);
+            }
             copied if !shape.item => return copied,
             Err(error) => self.repair.add_malformed(error.text()),
             Ok(has_ids) => match check_message(shape, &self.out[start..], levels) {

@@ -26,9 +26,9 @@ use telemetry::source::Source;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
-/// The maximum total size of the header names and values of one request.
-pub(crate) const HEADER_BYTES_MAX: usize = 16 << 10;
-const HEADERS_MAX: usize = 64;
+/// The maximum total size of the header names and values of one request. A web page's has the site's cookies.
+const HEADER_BYTES_MAX: usize = 32 << 10;
+const HEADERS_MAX: usize = 100;
 /// The maximum number of concurrent requests on one HTTP/2 connection.
 const STREAMS_MAX: u32 = 128;
 /// The maximum size of an HTTP/2 frame. One frame per request instead of ten made a difference of 45 % in peak

@@ -1,5 +1,8 @@
-//! Lets web pages of the hosts in `http.hosts` send OTLP. Other origins get no CORS header, and their requests are
-//! refused.
+//! Lets web pages of the hosts in `http.hosts` send OTLP from their own origin. Other origins get no CORS header.
+//!
+//! A browser also names the origin if a page posts to its own host, whose proxy passes the request on. Such a request
+//! is accepted, because a page of another origin cannot post JSON or protobuf without a successful preflight. That does
+//! not hold on loopback, where DNS rebinding gives any page the listener's origin (ADR 10).
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, header};
@@ -10,6 +13,16 @@ pub(super) fn is_listed(origin: &HeaderValue, known: &[String]) -> bool {
     let Some(uri) = origin.to_str().ok().and_then(|text| text.parse::<Uri>().ok()) else { return false };
     let (Some(host), Some(authority)) = (uri.host(), uri.authority()) else { return false };
     known.contains(&host.to_ascii_lowercase()) || known.contains(&authority.as_str().to_ascii_lowercase())
+}
+
+/// Returns the request's origin if it must be refused. `needs_listing` refuses all that are not listed.
+pub(super) fn refused<'a, B>(
+    request: &'a Request<B>,
+    known: &[String],
+    needs_listing: bool,
+) -> Option<&'a HeaderValue> {
+    let origin = request.headers().get(header::ORIGIN).filter(|origin| !is_listed(origin, known))?;
+    (needs_listing || request.method() == Method::OPTIONS).then_some(origin)
 }
 
 /// Returns the response to a CORS preflight, which carries no credentials, or `None` for any other request.

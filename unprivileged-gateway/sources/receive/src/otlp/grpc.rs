@@ -8,7 +8,7 @@
 
 use super::original::{Message, decompress};
 use super::request::{Accepted, Caller, ReceiverContext};
-use super::via;
+use super::{push, via};
 use crate::listener::body::{Reader, STEP};
 use crate::listener::call::Call;
 use crate::listener::decompress::{ContentCoding, GRPC_ENCODINGS};
@@ -37,7 +37,9 @@ fn signal_of(path: &str) -> Option<Signal> {
         "/opentelemetry.proto.collector.logs.v1.LogsService/Export" => Some(Signal::Logs),
         "/opentelemetry.proto.collector.trace.v1.TraceService/Export" => Some(Signal::Traces),
         "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export" => Some(Signal::Metrics),
-        "/opentelemetry.proto.collector.profiles.v1development.ProfilesService/Export" => Some(Signal::Profiles),
+        "/opentelemetry.proto.collector.profiles.v1development.ProfilesService/Export" | push::PATH => {
+            Some(Signal::Profiles)
+        }
         _ => None,
     }
 }
@@ -59,10 +61,10 @@ where
     let signal = signal_of(request.uri().path());
     let mut call = Call::start(&*shared.counters, Source::OtlpGrpc, signal);
     let (code, response) = match export(shared, peer, request, &mut call).await {
-        Ok(taken) if taken.rejected > 0 => {
-            (Code::Ok, Explanation::invalid_records().attach(Response::new(ResponseBody::full(taken))))
-        }
-        Ok(taken) => (Code::Ok, Response::new(ResponseBody::full(taken))),
+        Ok(taken) => match taken.explanation() {
+            Some(explanation) => (Code::Ok, explanation.attach(Response::new(ResponseBody::full(taken)))),
+            None => (Code::Ok, Response::new(ResponseBody::full(taken))),
+        },
         Err(error) => {
             call.refused(&error);
             (error.status().code(), refused(&error))
@@ -124,10 +126,15 @@ where
     let coding = ContentCoding::of_grpc(named)?;
     let sender = Sender::new(peer, via::of(request.headers()));
     let connection = via::own_connection(&request, sender.via);
+    let is_push = request.uri().path() == push::PATH;
     let mut reader = Reader::new(request.into_body(), &shared.budget);
     let message = message(&mut reader, coding, shared.max_request).await;
     call.wire_bytes = reader.taken;
     let message = message?;
+    if is_push {
+        shared.offer_push(Source::OtlpGrpc, sender, &tenant, &message.bytes, reader.memory).await?;
+        return Ok(Accepted::default());
+    }
     shared.offer(Source::OtlpGrpc, signal, Caller { sender, connection, tenant }, message, None, reader.memory).await
 }
 

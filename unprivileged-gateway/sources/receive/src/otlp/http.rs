@@ -2,7 +2,7 @@
 
 use super::original::decompress;
 use super::request::{Accepted, Caller, ReceiverContext};
-use super::{cors, ingest, json, via};
+use super::{cors, ingest, json, push, via};
 use crate::listener::body::{RequestMemory, read_whole};
 use crate::listener::call::Call;
 use crate::listener::counters::reason;
@@ -30,6 +30,7 @@ enum Encoding {
 }
 
 const PROTOBUF: &str = "application/x-protobuf";
+const CONNECT_PROTOBUF: &str = "application/proto";
 const JSON: &str = "application/json";
 
 fn signal_of(path: &str) -> Option<Signal> {
@@ -75,16 +76,19 @@ where
     if request.uri().path() == ingest::PATH {
         return ingest::respond(shared, peer, request).await;
     }
+    if request.uri().path() == push::PATH {
+        return respond_to_push(shared, peer, request).await;
+    }
     let signal = signal_of(request.uri().path());
     let mut call = Call::start(&*shared.counters, Source::OtlpHttp, signal);
     let response = match check_head(shared, &request, signal, &call) {
         Err(response) => *response,
         Ok((signal, tenant, encoding)) => {
             match export(shared, peer, tenant, request, signal, encoding, &mut call).await {
-                Ok(taken) if taken.rejected > 0 => {
-                    Explanation::invalid_records().attach(accepted(signal, encoding, taken))
-                }
-                Ok(taken) => accepted(signal, encoding, taken),
+                Ok(taken) => match taken.explanation() {
+                    Some(explanation) => explanation.attach(accepted(signal, encoding, taken)),
+                    None => accepted(signal, encoding, taken),
+                },
                 Err(error) => {
                     call.refused(&error);
                     error_response(&error, encoding)
@@ -94,6 +98,51 @@ where
     };
     call.responded(response.status().as_u16());
     response
+}
+
+/// Handles Pyroscope's `push.v1` in the Connect protocol, which is a plain POST of the message.
+async fn respond_to_push<I, B>(shared: &ReceiverContext<I>, peer: IpAddr, request: Request<B>) -> Response<Full<Bytes>>
+where
+    I: FrameSink,
+    B: Body<Data = Bytes> + Unpin,
+    B::Error: Display,
+{
+    let mut call = Call::start(&*shared.counters, Source::OtlpHttp, Some(Signal::Profiles));
+    let response = match check_head(shared, &request, Some(Signal::Profiles), &call) {
+        Err(response) => *response,
+        Ok((_, tenant, encoding)) => match store_push(shared, peer, &tenant, request, encoding, &mut call).await {
+            Ok(()) if encoding == Encoding::Json => response(StatusCode::OK, JSON, Bytes::from_static(b"{}")),
+            Ok(()) => response(StatusCode::OK, CONNECT_PROTOBUF, Bytes::new()),
+            Err(error) => {
+                call.refused(&error);
+                refused_as_json(&error).map(|_| Full::new(push::connect_error(&error).into()))
+            }
+        },
+    };
+    call.responded(response.status().as_u16());
+    response
+}
+
+async fn store_push<I, B>(
+    shared: &ReceiverContext<I>,
+    peer: IpAddr,
+    tenant: &str,
+    request: Request<B>,
+    encoding: Encoding,
+    call: &mut Call<'_>,
+) -> Result<(), RequestError>
+where
+    I: FrameSink,
+    B: Body<Data = Bytes> + Unpin,
+    B::Error: Display,
+{
+    let sender = Sender::new(peer, via::of(request.headers()));
+    let (mut body, mut memory) = body_of(shared, request, call).await?;
+    if encoding == Encoding::Json {
+        memory.grow(body.len() as u64).await?;
+        body = json::convert_push(&body, shared.max_request)?.into();
+    }
+    shared.offer_push(Source::OtlpHttp, sender, tenant, &body, memory).await
 }
 
 /// The response to a request that fails a check.
@@ -107,7 +156,8 @@ fn check_head<I: FrameSink, B>(
     call: &Call<'_>,
 ) -> Result<(Signal, String, Encoding), Rejection> {
     let (signal, tenant) = admit(shared, request, signal, call)?;
-    let Some(encoding) = encoding_of(request.headers()) else {
+    let is_connect = || request.uri().path() == push::PATH && has_type(request.headers(), CONNECT_PROTOBUF);
+    let Some(encoding) = encoding_of(request.headers()).or_else(|| is_connect().then_some(Encoding::Protobuf)) else {
         call.refused_because(reason::UNSUPPORTED);
         let why = "415 unsupported media type, supported: [application/json, application/x-protobuf]";
         return Err(Box::new(text(StatusCode::UNSUPPORTED_MEDIA_TYPE, why)));
@@ -122,9 +172,9 @@ pub(super) fn admit<I: FrameSink, B>(
     signal: Option<Signal>,
     call: &Call<'_>,
 ) -> Result<(Signal, String), Rejection> {
-    if let Some(origin) = request.headers().get(header::ORIGIN)
-        && !cors::is_listed(origin, &shared.origins)
-    {
+    // This path accepts the content types that a page of another origin may post without a preflight.
+    let is_ingest = request.uri().path() == ingest::PATH;
+    if let Some(origin) = cors::refused(request, &shared.origins, shared.is_on_loopback || is_ingest) {
         let why = "403 requests from this origin are not allowed; add its host to http.hosts";
         let rejection = reject(call, reason::ORIGIN, StatusCode::FORBIDDEN, why);
         return Err(Box::new(Explanation::unlisted_origin(origin).attach(*rejection)));
@@ -132,7 +182,7 @@ pub(super) fn admit<I: FrameSink, B>(
     let Some(signal) = signal else {
         return Err(reject(call, reason::UNSERVED, StatusCode::NOT_FOUND, "404 page not found"));
     };
-    if request.uri().path() == ingest::PATH && !shared.intake.serves_ingest() {
+    if is_ingest && !shared.intake.serves_ingest() {
         let why = "404 no destination is configured for this format; add one below `send.pyroscope`";
         return Err(reject(call, reason::UNSERVED, StatusCode::NOT_FOUND, why));
     }
@@ -171,13 +221,16 @@ fn auth_rejection(error: &RequestError, request_headers: &HeaderMap, scheme: &'s
     Box::new(response)
 }
 
-/// Returns the encoding for the media type. Parameters such as a charset are ignored.
+/// Whether a request has this media type. Parameters such as a charset are ignored.
+fn has_type(headers: &HeaderMap, media_type: &str) -> bool {
+    let given = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    given.split(';').next().unwrap_or_default().trim().eq_ignore_ascii_case(media_type)
+}
+
 fn encoding_of(headers: &HeaderMap) -> Option<Encoding> {
-    let kind = headers.get(header::CONTENT_TYPE)?.to_str().ok()?;
-    let kind = kind.split(';').next()?.trim();
-    if kind.eq_ignore_ascii_case(PROTOBUF) {
+    if has_type(headers, PROTOBUF) {
         Some(Encoding::Protobuf)
-    } else if kind.eq_ignore_ascii_case(JSON) {
+    } else if has_type(headers, JSON) {
         Some(Encoding::Json)
     } else {
         None
@@ -249,7 +302,7 @@ fn accepted(signal: Signal, encoding: Encoding, taken: Accepted) -> Response<Ful
         return response(StatusCode::OK, PROTOBUF, taken.response().into());
     }
     let mut partial = serde_json::Map::new();
-    if taken.rejected > 0 {
+    if !taken.why.is_empty() {
         let rejected = match signal {
             Signal::Traces => "rejectedSpans",
             Signal::Metrics => "rejectedDataPoints",

@@ -12,6 +12,7 @@ mod http;
 mod ingest;
 pub(crate) mod json;
 mod original;
+mod push;
 mod request;
 mod via;
 
@@ -52,6 +53,7 @@ fn bind_to(
         counters: shared.counters.clone(),
         authorizer: Authorizer::new(&config.receiver()),
         max_request: usize::try_from(config.max_request).unwrap_or(usize::MAX),
+        is_on_loopback: config.http.is_some_and(|address| address.ip().to_canonical().is_loopback()),
         origins: hosts.iter().map(|host| host.to_ascii_lowercase()).collect(),
     };
     listener::bind(&config.receiver(), shared, Http(Arc::new(context)))

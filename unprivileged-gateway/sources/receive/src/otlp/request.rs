@@ -12,8 +12,10 @@ use crate::listener::auth::Authorizer;
 use crate::listener::body::RequestMemory;
 use crate::listener::counters::{Counters, reason};
 use crate::listener::errors::RequestError;
+use crate::listener::refused_senders::Explanation;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
+use http::StatusCode;
 use model::envelope::{FrameKind, IntakeMetadata};
 use model::otlp::{Repair, RequestKind, check, has_impossible_times, repaired, with_possible_times};
 use model::pod_metadata::MetadataTarget;
@@ -32,7 +34,7 @@ use telemetry::now_ns;
 use telemetry::source::Source;
 
 /// The result of an accepted request. `rejected` counts the records that were skipped because no backend can store
-/// them.
+/// them. `why` may also be a warning.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Accepted {
     pub(super) rejected: u32,
@@ -42,12 +44,21 @@ pub(super) struct Accepted {
 /// The error message for the spans that [`model::ids`] skips.
 const WITHOUT_ID: &str =
     "a span's traceId must be 32 hex digits (16 bytes) and its spanId 16 (8 bytes), neither of them zero";
+const VALUES_OMITTED: &str = "some values are invalid or nested too deeply, and were left empty";
 
 impl Accepted {
+    /// Returns what the list of problems says about a request of which something was not stored.
+    pub(super) fn explanation(&self) -> Option<Explanation> {
+        if self.rejected > 0 {
+            return Some(Explanation::invalid_records());
+        }
+        (!self.why.is_empty()).then(|| Explanation::fixed(StatusCode::BAD_REQUEST, VALUES_OMITTED))
+    }
+
     /// Encodes the `Export…ServiceResponse`. Its partial success has the same layout for every signal.
     pub(super) fn response(self) -> Vec<u8> {
         let mut partial = Vec::new();
-        if self.rejected > 0 {
+        if !self.why.is_empty() {
             partial.push(varint_key(partial_success::REJECTED_ITEMS));
             put_varint(&mut partial, self.rejected.into());
             put_bytes(&mut partial, partial_success::ERROR_MESSAGE, self.why.as_bytes());
@@ -69,6 +80,8 @@ pub(super) struct ReceiverContext<I> {
     pub(super) max_request: usize,
     /// The hosts that are allowed as origins, in lower case and with an optional port.
     pub(super) origins: Vec<String>,
+    /// Whether the listener for HTTP has a loopback address.
+    pub(super) is_on_loopback: bool,
 }
 
 /// Who has sent a request.
@@ -159,7 +172,6 @@ impl<I: FrameSink> ReceiverContext<I> {
         pods.chosen().for_target(MetadataTarget::Profiles).is_some()
     }
 
-    /// Stores each profile as its own frame. If one is refused, the sender repeats the earlier ones too.
     async fn offer_profiles(
         &self,
         source: Source,
@@ -169,20 +181,34 @@ impl<I: FrameSink> ReceiverContext<I> {
         mut memory: RequestMemory,
     ) -> Result<Accepted, RequestError> {
         memory.grow(profiles::memory_to_convert(request) as u64).await?;
-        let mut converted = profiles::from_otlp(request)
+        let converted = profiles::from_otlp(request)
             .map_err(|error| RequestError::Malformed(format!("invalid OTLP profiles: {}", error.what)))?;
+        self.store_profiles(source, sender, tenant, converted, request.len(), memory).await?;
+        Ok(Accepted::default())
+    }
+
+    /// Stores each profile as its own frame. If one is refused, the sender repeats the earlier ones too.
+    pub(super) async fn store_profiles(
+        &self,
+        source: Source,
+        sender: Sender,
+        tenant: &str,
+        mut profiles: Vec<LabelledProfile>,
+        request_bytes: usize,
+        mut memory: RequestMemory,
+    ) -> Result<(), RequestError> {
         if self.labels_profiles().await {
-            self.add_pod_labels(&mut converted, sender, request.len(), &mut memory).await?;
+            self.add_pod_labels(&mut profiles, sender, request_bytes, &mut memory).await?;
         }
 
         let signal = Signal::Profiles;
-        let items = converted.len() as u32;
-        let frames = converted.into_iter().map(|profile| profile_frame(profile, source, sender, tenant));
+        let items = profiles.len() as u32;
+        let frames = profiles.into_iter().map(|profile| profile_frame(profile, source, sender, tenant));
         try_join_all(frames.map(|frame| self.intake.accept(frame)))
             .await
             .map_err(|refusal| RequestError::Refused(refusal, items))?;
-        self.counters.accepted(source, signal, items, request.len() as u64);
-        Ok(Accepted::default())
+        self.counters.accepted(source, signal, items, request_bytes as u64);
+        Ok(())
     }
 
     /// Adds the labels of their pods to the profiles of one request. This may wait for the metadata of a pod.
@@ -217,6 +243,7 @@ impl<I: FrameSink> ReceiverContext<I> {
             self.counters.refused(source, Some(signal), reason, records);
             why.push(text);
         }
+        why.extend((repair.omitted_values > 0).then_some(VALUES_OMITTED));
         Accepted { rejected: repair.malformed + repair.without_id, why: why.join("; ") }
     }
 }

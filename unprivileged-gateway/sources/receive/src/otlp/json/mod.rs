@@ -9,7 +9,7 @@
 //! is *packed*: its values share one tag and one length.
 //!
 //! Limitation: the lengths of nested messages are not known in advance, so each message is moved once when its length
-//! is inserted before it.
+//! is inserted before it. The tolerant pass also scans a value once for each value that contains it.
 
 mod characters;
 mod schema;
@@ -17,16 +17,15 @@ mod schema;
 use crate::listener::errors::RequestError;
 use model::base64;
 use model::otlp::Repair;
-use model::proto::otlp::log_record;
+use model::proto::otlp::{any_value, log_record};
 use model::signal::Signal;
+use model::wire::NESTING_MAX;
 use schema::{Field, Message, Presence, Type};
-use serde::Deserializer;
 use serde::de::{DeserializeSeed, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use std::fmt;
 
-/// The maximum nesting depth of messages. A record's body is at depth 4, and each list inside it adds 2.
-const NESTING_MAX: u32 = 32;
 /// The maximum ratio of protobuf size to JSON size. The worst case is `0,` in an array of fixed 64-bit numbers.
 pub(super) const GROWTH_MAX: u64 = 4;
 
@@ -40,7 +39,7 @@ const WIRE_FIXED32: u64 = 5;
 const RECORDS: [&str; 3] = ["logRecords", "spans", "dataPoints"];
 
 /// Converts `text` to at most `max` bytes of protobuf. Invalid input is parsed again in a slower mode, which replaces
-/// invalid characters and skips invalid records.
+/// invalid characters, and skips invalid values and records.
 pub(super) fn convert(signal: Signal, text: &[u8], max: usize) -> Result<(Vec<u8>, Option<Repair>), RequestError> {
     let strict = read(signal, text, max, None);
     if !matches!(strict, Err(RequestError::Malformed(_))) {
@@ -52,6 +51,14 @@ pub(super) fn convert(signal: Signal, text: &[u8], max: usize) -> Result<(Vec<u8
         return Err(RequestError::TooLarge(why));
     };
     read(signal, &text, max, Some(Repair::default()))
+}
+
+/// Converts a request of Pyroscope's `push.v1`. Its protobuf is smaller than `text`.
+pub(super) fn convert_push(text: &[u8], max: usize) -> Result<Vec<u8>, RequestError> {
+    let mut out = Out { bytes: Vec::with_capacity(text.len()), max, full: false, repair: None };
+    out.read(&schema::PUSH_REQUEST, text)
+        .map_err(|e| RequestError::Malformed(format!("invalid push.v1 request: {e}")))?;
+    Ok(out.bytes)
 }
 
 /// Runs one pass, which is tolerant if it is given a `repair` to fill.
@@ -72,9 +79,7 @@ fn read(
         }
     };
     let mut out = Out { bytes: Vec::with_capacity(text.len().min(max)), max, full: false, repair };
-    let mut json = serde_json::Deserializer::from_slice(text);
-    let read = MessageSeed { message, out: &mut out, depth: 0 }.deserialize(&mut json).and_then(|()| json.end());
-    match read {
+    match out.read(message, text) {
         Ok(()) => Ok((out.bytes, out.repair)),
         Err(_) if out.full => {
             Err(RequestError::TooLarge(format!("the request is larger than {max} bytes as protobuf")))
@@ -94,6 +99,12 @@ struct Out {
 }
 
 impl Out {
+    fn read(&mut self, message: &'static Message, text: &[u8]) -> Result<(), serde_json::Error> {
+        let mut json = serde_json::Deserializer::from_slice(text);
+        MessageSeed { message, out: self, depth: 0 }.deserialize(&mut json)?;
+        json.end()
+    }
+
     fn is_tolerant(&self) -> bool {
         self.repair.is_some()
     }
@@ -229,7 +240,7 @@ impl<'de> DeserializeSeed<'de> for FieldSeed<'_> {
         let FieldSeed { field, out, depth } = self;
         match field.presence {
             Presence::Repeated => json.deserialize_any(ArrayVisitor { field, out, depth }),
-            _ => json.deserialize_any(ValueVisitor { field, out, depth, place: Place::Single }),
+            _ => ValueVisitor { field, out, depth, place: Place::Single }.read(json),
         }
     }
 }
@@ -299,7 +310,7 @@ struct ElementSeed<'a>(ValueVisitor<'a>);
 impl<'de> DeserializeSeed<'de> for ElementSeed<'_> {
     type Value = ();
     fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
-        json.deserialize_any(self.0)
+        self.0.read(json)
     }
 }
 
@@ -322,6 +333,41 @@ struct ValueVisitor<'a> {
 }
 
 impl ValueVisitor<'_> {
+    fn read<'de, D: Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
+        let is_any_value = || matches!(self.field.kind, Type::Message(it) if std::ptr::eq(it, &schema::ANY_VALUE));
+        if self.out.is_tolerant() && self.depth < NESTING_MAX && is_any_value() {
+            return self.read_or_omit(Deserialize::deserialize(json)?);
+        }
+        json.deserialize_any(self)
+    }
+
+    /// Parses an `AnyValue` on its own, so that it can be left empty if it is invalid. This also restarts the limit
+    /// that `serde_json` has for nesting, which is reached before [`NESTING_MAX`].
+    fn read_or_omit<E: Error>(self, value: &RawValue) -> Result<(), E> {
+        let ValueVisitor { field, out, depth, place } = self;
+        let start = out.bytes.len();
+        let read = value.deserialize_any(ValueVisitor { field, out: &mut *out, depth, place });
+        out.check_capacity()?;
+        if let (Err(_), Some(repair)) = (read, &mut out.repair) {
+            repair.omitted_values += 1;
+            out.bytes.truncate(start);
+            out.tag(field, WIRE_LEN);
+            out.varint(0);
+        }
+        Ok(())
+    }
+
+    /// Whether an integer that does not fit may become another kind of value. JavaScript writes every whole number as
+    /// an `intValue`, however large it is.
+    fn may_change_kind(&self) -> bool {
+        self.out.is_tolerant() && self.field.name == "intValue"
+    }
+
+    fn double_instead(self, value: f64) {
+        self.out.varint(u64::from(any_value::DOUBLE_VALUE) << 3 | WIRE_FIXED64);
+        self.out.bytes.extend_from_slice(&value.to_le_bytes());
+    }
+
     /// Elements of arrays and members of a oneof are written even if they are the default.
     fn skips(&self, is_default: bool) -> bool {
         is_default && self.place == Place::Single && self.field.presence == Presence::Plain
@@ -380,6 +426,7 @@ impl ValueVisitor<'_> {
                 let value = self.narrow::<i32, E>(value)?;
                 self.varint(i64::from(value) as u64);
             }
+            Type::Int64 if i64::try_from(value).is_err() && self.may_change_kind() => self.double_instead(value as f64),
             Type::Int64 => {
                 let value = self.narrow::<i64, E>(value)?;
                 self.varint(value as u64);
@@ -456,6 +503,10 @@ impl<'de> Visitor<'de> for ValueVisitor<'_> {
         if is_repairable_time || value.fract() == 0.0 && value.abs() <= 18_446_744_073_709_551_616.0 {
             return self.integer(value as i128);
         }
+        if self.may_change_kind() {
+            self.double_instead(value);
+            return Ok(());
+        }
         Err(self.invalid_value())
     }
 
@@ -483,6 +534,10 @@ impl<'de> Visitor<'de> for ValueVisitor<'_> {
                 }
             },
             Type::Bool | Type::Message(_) => return Err(self.invalid_value()),
+            // A double would lose the last digits of an unsigned ID.
+            Type::Int64 if self.may_change_kind() && text.parse::<i64>().is_err() => {
+                model::wire::put_bytes(&mut self.out.bytes, any_value::STRING_VALUE, text.as_bytes());
+            }
             _ => return text.parse::<i128>().map_err(|_| self.invalid_value()).and_then(|value| self.integer(value)),
         }
         Ok(())

@@ -11,6 +11,7 @@ use model::proto::otlp::{
     scope_metrics, scope_spans, span, span_event, span_link, status, sum, summary, summary_data_point, traces_data,
     value_at_quantile,
 };
+use model::proto::pyroscope::{label_pair, push_request, raw_profile_series, raw_sample};
 
 #[derive(Clone, Copy)]
 pub(super) enum Type {
@@ -122,6 +123,23 @@ const SEVERITY: Type = Type::Enum(&[
     "SEVERITY_NUMBER_FATAL3",
     "SEVERITY_NUMBER_FATAL4",
 ]);
+
+/// The request of Pyroscope's `push.v1`.
+pub(super) static PUSH_REQUEST: Message =
+    Message { name: "PUSH_REQUEST", fields: &[many("series", push_request::SERIES, Type::Message(&PROFILE_SERIES))] };
+static PROFILE_SERIES: Message = Message {
+    name: "RAW_PROFILE_SERIES",
+    fields: &[
+        many("labels", raw_profile_series::LABELS, Type::Message(&LABEL_PAIR)),
+        many("samples", raw_profile_series::SAMPLES, Type::Message(&RAW_SAMPLE)),
+    ],
+};
+static LABEL_PAIR: Message = Message {
+    name: "LABEL_PAIR",
+    fields: &[one("name", label_pair::NAME, Type::Text), one("value", label_pair::VALUE, Type::Text)],
+};
+static RAW_SAMPLE: Message =
+    Message { name: "RAW_SAMPLE", fields: &[one("rawProfile", raw_sample::RAW_PROFILE, Type::Base64)] };
 
 messages! {
     ANY_VALUE = [

@@ -288,7 +288,6 @@ fn nesting_and_growth_are_bounded() {
         record(&format!(r#"{{"body":{open}{close}}}"#))
     };
     assert!(nested(14).is_ok());
-    assert!(matches!(nested(15), Err(RequestError::Malformed(text)) if text.contains("nested deeper than 32")));
     assert!(matches!(nested(100_000), Err(RequestError::Malformed(_))));
     let unknown = format!(r#"{{"x":{}{}}}"#, "[".repeat(100_000), "]".repeat(100_000));
     let _ = record(&unknown); // either result is fine; a stack overflow is not

@@ -219,7 +219,7 @@ async fn a_refusal_of_the_intake_becomes_an_http_status() -> Outcome {
 }
 
 #[tokio::test]
-async fn a_request_from_an_unlisted_origin_is_refused() -> Outcome {
+async fn on_loopback_a_request_from_an_unlisted_origin_is_refused() -> Outcome {
     let listeners = open_with(config(), &["Shop.example", "odd.example:8443"], 64 << 20, FakeIntake::new());
     let body = logs(1, 1).encode_to_vec();
     for origin in
@@ -237,12 +237,37 @@ async fn a_request_from_an_unlisted_origin_is_refused() -> Outcome {
 }
 
 #[tokio::test]
+async fn beyond_loopback_a_page_may_post_through_its_own_host_but_gets_no_cors_headers() -> Outcome {
+    let anywhere = Some(SocketAddr::from(([0, 0, 0, 0], 0)));
+    let config = config::Otlp { http: anywhere, auth: Auth::Open, ..config() };
+    let listeners = open_with(config, &[], 64 << 20, FakeIntake::serving(&[Signal::Logs, Signal::Profiles]));
+    let cookies = "a".repeat(20_000);
+    let page = [("origin", "https://shop.example"), ("cookie", &cookies), ("access-control-request-method", "POST")];
+    let mut preflight = post("/v1/logs", &page, "");
+    *preflight.method_mut() = ::http::Method::OPTIONS;
+    let plain = [page[0], ("content-type", "text/plain")];
+
+    for (request, expected) in [
+        (post("/v1/logs", &page, logs(1, 1).encode_to_vec()), 200),
+        (preflight, 403),
+        // A page of another origin can send these without a preflight.
+        (post("/v1/logs", &plain, "{}"), 415),
+        (post("/ingest?name=a", &plain, "main 1"), 403),
+    ] {
+        let (status, headers, _) = send(SocketAddr::from(([127, 0, 0, 1], listeners.http.port())), request).await?;
+        assert_eq!((status.as_u16(), headers.get(header::ACCESS_CONTROL_ALLOW_ORIGIN)), (expected, None));
+    }
+    assert_eq!(listeners.intake.got().len(), 1);
+    Ok(())
+}
+
+#[tokio::test]
 async fn headers_over_the_limit_are_refused() -> Outcome {
     let listeners = open_listeners();
-    let long = "a".repeat(20 << 10);
+    let long = "a".repeat(33 << 10);
     let (status, ..) = send(listeners.http, post("/v1/logs", &[("x-long", &long)], "")).await?;
     assert_eq!(status, StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE);
-    let names: Vec<String> = (0..70).map(|n| format!("x-{n}")).collect();
+    let names: Vec<String> = (0..101).map(|n| format!("x-{n}")).collect();
     let many: Vec<(&str, &str)> = names.iter().map(|name| (name.as_str(), "1")).collect();
     let (status, ..) = send(listeners.http, post("/v1/logs", &many, "")).await?;
     assert_eq!(status, StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE);

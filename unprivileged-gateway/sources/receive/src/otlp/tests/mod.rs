@@ -5,8 +5,10 @@ mod hostile;
 mod http;
 mod lifetime;
 mod pressure;
+mod push;
 mod senders;
 mod tls;
+mod values;
 
 use super::*;
 use crate::listener::counters::{Counters, FinishedRequest};
@@ -17,6 +19,7 @@ use config::Auth;
 use http_body_util::{BodyExt, Full};
 use hyper_util::rt::TokioIo;
 use model::signal::Signal;
+use model::wire::put_bytes;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
@@ -48,6 +51,8 @@ pub(crate) struct Got {
     pub(crate) source: Source,
     pub(crate) items: u32,
     pub(crate) peer: String,
+    pub(crate) tenant: String,
+    pub(crate) labels: Vec<(String, String)>,
     pub(crate) body: Bytes,
 }
 
@@ -111,7 +116,8 @@ impl FrameSink for FakeIntake {
         }
         let IncomingFrame { signal, source, items, intake_meta, body, .. } = frame;
         let body = Bytes::from(body.concat());
-        self.0.got.lock().unwrap().push(Got { signal, source, items, peer: intake_meta.peer, body });
+        let model::envelope::IntakeMetadata { peer, tenant, enrichment: labels, .. } = intake_meta;
+        self.0.got.lock().unwrap().push(Got { signal, source, items, peer, tenant, labels, body });
         Ok(())
     }
 }
@@ -195,6 +201,12 @@ pub(crate) fn open_with(config: config::Otlp, hosts: &[&str], budget: u64, intak
 
 pub(crate) fn open_listeners() -> TestReceiver {
     open_with(config(), &[], 64 << 20, FakeIntake::new())
+}
+
+fn field(number: u32, content: &[u8]) -> Vec<u8> {
+    let mut field = Vec::new();
+    put_bytes(&mut field, number, content);
+    field
 }
 
 fn text(value: &str) -> Option<AnyValue> {

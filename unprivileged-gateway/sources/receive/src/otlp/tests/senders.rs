@@ -3,7 +3,6 @@
 
 use super::grpc::{framed, raw};
 use super::*;
-use model::wire::put_bytes;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceResponse;
 use telemetry::attribution::Attribution;
 
@@ -18,12 +17,6 @@ fn stored_logs(listeners: &TestReceiver) -> Vec<LogRecord> {
         .scope_logs
         .remove(0)
         .log_records
-}
-
-fn field(number: u32, content: &[u8]) -> Vec<u8> {
-    let mut field = Vec::new();
-    put_bytes(&mut field, number, content);
-    field
 }
 
 #[tokio::test]
