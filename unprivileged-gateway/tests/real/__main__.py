@@ -15,6 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import cost  # noqa: F401 - registers its scenarios
+import deltas  # noqa: F401
 import derived_metrics  # noqa: F401
 import journey  # noqa: F401
 import log_events  # noqa: F401
@@ -26,6 +27,7 @@ import ottl  # noqa: F401
 import prometheus  # noqa: F401
 import push_senders  # noqa: F401
 import pyroscope  # noqa: F401
+import sdks  # noqa: F401
 import secrets_in_logs  # noqa: F401
 import span_metrics  # noqa: F401
 import standstill

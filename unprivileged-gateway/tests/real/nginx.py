@@ -64,6 +64,22 @@ class Route:
             }}"""
 
 
+class PlainNginx(Server):
+    """An nginx with one server on `port`. `server` and `http` hold the directives of those blocks."""
+
+    stop_signal = signal.SIGTERM
+
+    def __init__(self, program: Path, directory: Path, server: str, http: str = "") -> None:
+        super().__init__(program, directory)
+        self.server, self.http = server, http
+
+    def arguments(self) -> list[str]:
+        server = f"server {{ listen 127.0.0.1:{self.port}; {self.server} }}"
+        config = self.directory / "nginx.conf"
+        config.write_text(f"{COMMON_MAIN} http {{ {COMMON_HTTP} access_log access.log; {self.http} {server} }}")
+        return ["-p", str(self.directory), "-c", str(config), "-e", "stderr"]
+
+
 class Nginx(Server):
     """An nginx whose own `port` serves the generation number of the active configuration."""
 

@@ -3,7 +3,7 @@
 //! The previous values are kept by the hash of stack and labels, at 24 bytes per stack. A lower total means that the
 //! process has restarted, so all values count as new. The first profile after the gateway starts has no delta.
 
-use crate::{ExternalProfile, Limits, malformed};
+use crate::{ExternalProfile, Limits};
 use model::Malformed;
 
 /// The maximum number of cumulative types in a profile, such as `alloc_objects` and `alloc_space`.
@@ -24,7 +24,7 @@ impl PreviousProfile {
     /// Rewrites `profile` with the delta to the previous one for the types in `summed` (at most two), and remembers it.
     /// In the first profile these types are 0. Other types are unchanged. The result is empty if all values are 0.
     ///
-    /// Fails without changing the state if the profile is invalid or lacks one of the types.
+    /// Fails without changing the state if the profile is invalid.
     pub fn difference(
         &mut self,
         profile: &ExternalProfile<'_>,
@@ -34,9 +34,6 @@ impl PreviousProfile {
         let types = profile.types()?;
         let index_of = |name: &&str| types.iter().position(|found| *found == name.as_bytes());
         let indices: Vec<usize> = summed.iter().take(SUMMED_MAX).filter_map(index_of).collect();
-        if indices.len() != summed.len() {
-            return Err(malformed("the profile lacks a requested sample type"));
-        }
         let locations = profile.location_hashes()?;
         let mut current = Vec::new();
         let mut hashes = Vec::new();

@@ -277,6 +277,8 @@ async fn read(
     series: &mut TargetCache,
 ) -> Result<ScrapeRecord, FetchError> {
     let format = negotiate::format(&response.content_type, settings.fallback)?;
+    // kube-state-metrics 2.8.0 labels its text as protobuf. A family begins with its length and name, never with "# ".
+    let format = if format == Format::Protobuf && response.body.starts_with(b"# ") { Format::Text } else { format };
     if response.is_cut {
         let mut page = Vec::from(std::mem::take(&mut response.body));
         finish_truncated_response(&mut page, format);

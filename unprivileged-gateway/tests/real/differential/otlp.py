@@ -65,9 +65,12 @@ def cases() -> list[Case]:
     units = [make(f"{make.__name__}{n}", unit=unit) for n, unit in enumerate(UNITS) for make in (gauge, counter)]
     values = {"text": "ä", "flag": True, "number": 7, "ratio": 0.25, "empty": "", "1st": "a"}
     colliding = [point({"peer.name": name, "peer_name": "b"}) for name in "ac"]
+    started = point(startTimeUnixNano=str(NOW_NS - 10**9), asDouble=5)
     return [
         case("units", units),
         case("names", [*names, gauge("9lives"), gauge("a..b:c")]),
+        case("utf-8-names", [gauge("größe.der.ware", point({"lager.straße": "Köln"})), counter("注文.count", "By")]),
+        case("recent-start", [{"name": "x", "sum": {**counter("x")["sum"], "dataPoints": [started]}}]),
         case("kinds", kinds),
         case("values", [gauge("x", point(values))]),
         case("colliding-attributes", [gauge("x", *colliding)]),

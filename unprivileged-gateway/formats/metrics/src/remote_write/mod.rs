@@ -13,6 +13,7 @@ mod families;
 pub mod incoming;
 mod partition;
 mod pushed;
+mod totals;
 mod v2;
 
 pub use partition::SeriesId;
@@ -20,12 +21,14 @@ pub use partition::SeriesId;
 use crate::relabel::Rules;
 use crate::series::put_label;
 use model::Malformed;
+use model::edit::all;
 use model::labels::{LabelsBuilder, is_legacy_pair};
 use model::names::Names;
 use model::proto::remote_write::{histogram, label, time_series, write_request};
 use model::snappy::Snappy;
 use model::wire::{self, Fields, Value, WireError};
 use std::collections::{BTreeMap, HashSet};
+use totals::Totals;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The maximum uncompressed size of a part. A larger series gets a separate part.
@@ -141,6 +144,8 @@ pub struct SplitRecord {
     pub parts: Vec<Part>,
     /// The number of dropped samples and histograms, by rule.
     pub dropped: BTreeMap<&'static str, u32>,
+    /// The number of samples that the record does not have, because they replace dropped histograms.
+    pub added: u32,
 }
 
 impl SplitRecord {
@@ -236,12 +241,19 @@ impl Encoder {
 
     fn walk(&mut self, record: &[u8], split_options: SplitOptions, result: &mut SplitRecord) -> Result<(), Malformed> {
         let mut fields = Fields(record);
+        let totals = (!self.options.native_histograms).then(|| Totals::of(record));
         loop {
             let before = fields.0;
             let at = record.len() - fields.0.len();
             let Some(field) = fields.next() else { break };
             let whole = &before[..before.len() - fields.0.len()];
-            if let Err(error) = field.and_then(|field| self.field(field, whole, split_options, result)) {
+            let written = field.and_then(|field| match (field, &totals) {
+                ((write_request::TIMESERIES, Value::Bytes(series)), Some(totals)) => {
+                    self.series_or_totals(series, whole, totals, split_options, result)
+                }
+                _ => self.field(field, whole, split_options, result),
+            });
+            if let Err(error) = written {
                 self.close(&mut SplitRecord::default());
                 return Err(Malformed { part: "remote-write request", what: error.text(), at });
             }
@@ -278,12 +290,53 @@ impl Encoder {
         result: &mut SplitRecord,
     ) -> Result<(), WireError> {
         let summary = summarize(self.histogram_rules(), series)?;
+        if !self.put_series(series, whole, &summary, split_options, result)? {
+            result.count_dropped(Some((RELABELLED, summary.tally.items())));
+        }
+        result.count_dropped(summary.dropped_histograms);
+        Ok(())
+    }
+
+    /// Like [`Encoder::series`], for a destination without native histograms.
+    fn series_or_totals(
+        &mut self,
+        series: &[u8],
+        whole: &[u8],
+        totals: &Totals<'_>,
+        split_options: SplitOptions,
+        result: &mut SplitRecord,
+    ) -> Result<(), WireError> {
+        let dropped_before = result.dropped.get(HISTOGRAMS_OFF).copied();
+        self.series(series, whole, split_options, result)?;
+        if result.dropped.get(HISTOGRAMS_OFF).copied() == dropped_before {
+            return Ok(());
+        }
+
+        for total in all(&totals.replace(series)?, write_request::TIMESERIES) {
+            let mut whole = Vec::new();
+            wire::put_bytes(&mut whole, write_request::TIMESERIES, total);
+            let summary = summarize(self.histogram_rules(), total)?;
+            if self.put_series(total, &whole, &summary, split_options, result)? {
+                result.added += summary.tally.samples;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds what can be sent of a series to the open part. Returns `false` if relabelling drops it.
+    fn put_series(
+        &mut self,
+        series: &[u8],
+        whole: &[u8],
+        summary: &SeriesSummary,
+        split_options: SplitOptions,
+        result: &mut SplitRecord,
+    ) -> Result<bool, WireError> {
         let tally = summary.tally;
         // A series with only exemplars is skipped if its histograms were dropped, or if protocol 2 is used.
         let exemplars_fit = summary.dropped_histograms.is_none() && self.options.protocol == Protocol::One;
         if tally.items() == 0 && (tally.exemplars == 0 || !exemplars_fit) {
-            result.count_dropped(summary.dropped_histograms);
-            return Ok(());
+            return Ok(true);
         }
         let escaped = escape::exemplars(series, tally.exemplars, self.options.names)?;
         let Options { external_labels, relabel, names, label_value_bytes, .. } = &self.options;
@@ -299,17 +352,14 @@ impl Encoder {
         if untouched && summary.dropped_histograms.is_none() && self.options.protocol == Protocol::One {
             self.open.raw.extend_from_slice(whole);
         } else if !self.rewrite(&escaped)? {
-            result.count_dropped(summary.dropped_histograms);
-            result.count_dropped(Some((RELABELLED, tally.items())));
-            return Ok(());
+            return Ok(false);
         }
-        result.count_dropped(summary.dropped_histograms);
         self.open.tally += tally;
         if let Some(hash) = hash {
             self.open.seen.insert(hash);
             self.open.series.push(hash);
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Writes a series with the labels for this destination. Returns `false` if a rule drops it.

@@ -35,6 +35,8 @@ struct Exemplar {
 struct Histogram {
     #[prost(uint64, tag = "1")]
     count: u64,
+    #[prost(double, tag = "3")]
+    sum: f64,
     #[prost(sint32, tag = "4")]
     schema: i32,
     #[prost(int64, tag = "15")]
@@ -175,7 +177,7 @@ fn series() -> impl Strategy<Value = Series> {
         value: 1.5,
         at_ms,
     });
-    let histogram = (any::<u64>(), -4..=8).prop_map(|(count, schema)| Histogram { count, schema, at_ms: 7 });
+    let histogram = (any::<u64>(), -4..=8).prop_map(|(count, schema)| Histogram { count, sum: 0.0, schema, at_ms: 7 });
     let lists = (
         prop::collection::btree_map(label.0, label.1, 1..5),
         prop::collection::vec(sample, 0..3),
@@ -288,7 +290,7 @@ fn the_series_wins_over_an_external_label_and_rules_come_after_both() {
 #[test]
 fn histograms_are_sent_only_where_enabled_and_supported() {
     let histogram = |schema| Series {
-        histograms: vec![Histogram { count: 3, schema, at_ms: 5 }],
+        histograms: vec![Histogram { count: 3, sum: 0.0, schema, at_ms: 5 }],
         samples: vec![],
         ..one("h", "node", 0.0)
     };
@@ -344,14 +346,42 @@ fn many_families_are_several_requests_and_their_number_is_bounded() {
 #[test]
 fn exemplars_of_a_dropped_histogram_are_dropped_too() {
     let exemplars = vec![Exemplar { labels: labels(&[("trace_id", "t")]), value: 1.0, at_ms: 5 }];
-    let histograms = vec![Histogram { count: 3, schema: 3, at_ms: 5 }];
+    let histograms = vec![Histogram { count: 3, sum: 0.0, schema: 3, at_ms: 5 }];
     let lone = Series { histograms, samples: vec![], exemplars, ..one("h", "node", 0.0) };
     let record = Request { series: vec![lone, one("x", "node", 1.0)], families: vec![] }.encode_to_vec();
     for protocol in [Protocol::One, Protocol::Two] {
         let off = Options { native_histograms: false, ..options(protocol) };
         let result = Encoder::new(off).split(&record, SplitOptions::default()).expect("the record is valid");
-        assert_eq!(read(protocol, &result.parts[0]), [one("x", "node", 1.0)]);
+        assert_eq!(read(protocol, &result.parts[0]).last(), Some(&one("x", "node", 1.0)));
         assert_eq!((result.parts[0].tally.exemplars, result.dropped), (0, [(HISTOGRAMS_OFF, 1)].into()));
+    }
+}
+
+#[test]
+fn a_dropped_histogram_keeps_its_count_and_sum_unless_it_has_classic_series() {
+    let stale = f64::from_bits(crate::series::STALE);
+    let native = |job, sum| {
+        let histograms = vec![Histogram { count: 3, sum, schema: 3, at_ms: 5 }];
+        Series { histograms, samples: vec![], ..one("h", job, 0.0) }
+    };
+    let sample = |name, job, value| {
+        let mut labels = labels(&[("__name__", name), ("job", job), ("le", "+Inf")]);
+        labels.truncate(if name == "h_bucket" { 3 } else { 2 });
+        Series { labels, samples: vec![Sample { value, at_ms: 5 }], ..Series::default() }
+    };
+    let series = vec![native("only", 2.5), sample("h_count", "both", 3.0), native("both", 2.5), native("ended", stale)];
+    let record = Request { series, families: vec![] }.encode_to_vec();
+    let mut expected =
+        vec![sample("h_count", "only", 3.0), sample("h_sum", "only", 2.5), sample("h_bucket", "only", 3.0)];
+    expected.push(sample("h_count", "both", 3.0));
+    expected.extend(["h_count", "h_sum", "h_bucket"].map(|name| sample(name, "ended", stale)));
+
+    for protocol in [Protocol::One, Protocol::Two] {
+        let mut encoder = Encoder::new(Options { native_histograms: false, ..options(protocol) });
+        let result = encoder.split(&record, SplitOptions::default()).unwrap();
+        assert_eq!(bits(&read(protocol, &result.parts[0])), bits(&expected));
+        assert_eq!((result.added, result.dropped), (6, [(HISTOGRAMS_OFF, 3)].into()));
+        assert_eq!(encoder.split_pushed(&record).unwrap().parts[0].tally.items(), 1);
     }
 }
 

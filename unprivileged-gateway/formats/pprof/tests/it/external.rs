@@ -191,10 +191,7 @@ fn restarted_process_is_not_compared_with_its_previous_totals() {
 }
 
 #[test]
-fn profile_without_the_requested_types_is_rejected() {
-    let raw = heap(&[(vec![1], 1, [1; 4])], 0);
-    let profile = ExternalProfile::open(&raw).expect("the profile is valid");
-    assert!(PreviousProfile::default().difference(&profile, &["contentions", "delay"], NO_LIMITS).is_err());
+fn other_data_is_no_profile() {
     assert!(ExternalProfile::open(b"no profile").is_err());
     assert!(ExternalProfile::open(b"").is_err());
 }

@@ -35,8 +35,11 @@ pub(super) fn profiles(
     })?;
 
     let cumulative_types = cumulative_types(profile);
+    // The heap profiles of other runtimes than Go have only the memory in use.
+    let types = foreign.types().map_err(|e| e.to_string())?;
+    let is_cumulative = cumulative_types.iter().any(|name| types.contains(&name.as_bytes()));
     let limits = Limits::default();
-    let parts = if !cumulative_types.is_empty() {
+    let parts = if is_cumulative {
         before.difference(&foreign, cumulative_types, limits)
     } else if foreign.samples() == 0 {
         return Ok(Vec::new());
@@ -94,6 +97,17 @@ mod tests {
     const OCTETS: &str = "application/octet-stream";
 
     #[test]
+    fn a_heap_profile_without_the_allocations_of_go_is_unchanged() {
+        let before = &mut PreviousProfile::default();
+        for heap in [profile(&["objects", "space"], &[1, 9], 2), profile(&["inuse_space"], &[9], 2)] {
+            assert_eq!(profiles(Profile::Memory, OCTETS, &heap, before), Ok(vec![heap.clone()]));
+        }
+        let allocated = |bytes| profile(&["alloc_space"], &[bytes], 1);
+        let counts = [5, 9, 9].map(|bytes| profiles(Profile::Memory, OCTETS, &allocated(bytes), before).unwrap().len());
+        assert_eq!(counts, [0, 1, 0], "the one cumulative type becomes a difference");
+    }
+
+    #[test]
     fn non_cumulative_profile_is_unchanged_and_cumulative_one_becomes_a_difference() {
         let before = &mut PreviousProfile::default();
         let cpu = profile(&["samples", "cpu"], &[1, 9], 3);
@@ -111,7 +125,6 @@ mod tests {
             Ok(vec![]),
             "an unchanged profile has no difference"
         );
-        assert!(profiles(Profile::Memory, OCTETS, &cpu, before).is_err(), "a memory profile needs its sample types");
     }
 
     #[test]

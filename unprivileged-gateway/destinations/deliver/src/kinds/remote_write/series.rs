@@ -166,6 +166,7 @@ impl SeriesEncoder {
             _ => return Err(Malformed { part: "record", what: "the frame contains no metrics", at: 0 }),
         };
 
+        out.surplus += i64::from(record.added);
         let remote = &self.ledger.account().remote;
         for (rule, count) in record.dropped {
             remote.dropped(rule, count);
@@ -283,6 +284,7 @@ fn split_round(encoder: &mut Encoder, round: Round<'_>, record: &mut SplitRecord
     Ok(encoder.split(round.zeros, SplitOptions { once: true, late: true })?.parts)
 }
 
+/// The added samples are left out, because [`count_in_points`] counts all samples of the parts.
 fn append(record: &mut SplitRecord, more: SplitRecord) {
     record.parts.extend(more.parts);
     for (rule, count) in more.dropped {

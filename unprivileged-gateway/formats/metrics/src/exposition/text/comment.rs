@@ -103,6 +103,8 @@ fn kind_of(name: &str, strict: bool) -> Option<Type> {
         ("counter" | "gauge" | "histogram" | "summary", _) => Some(Type::of_name(name)),
         ("gaugehistogram" | "info", true) => Some(Type::of_name(name)),
         ("stateset", true) => Some(Type::StateSet),
+        // Some releases of kube-state-metrics use these types of OpenMetrics in the text format too.
+        ("info" | "stateset", false) => Some(Type::Gauge),
         _ => None,
     }
 }
