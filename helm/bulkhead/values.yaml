@@ -248,11 +248,11 @@ gateway:
     # kubelet and the control plane require these permissions.
     controlPlane: true
     operatorCa:
-      # -- With `scrape.servicemonitors`, grant `get` on the one Secret that holds the CA of kube-prometheus-stack's
-      # operator.
+      # -- With `scrape.servicemonitors`, grant `get` on the Secret with the CA of kube-prometheus-stack's operator.
+      # With `controlPlane`, also grant the token and the CA that the stack's other monitors name since version 90.
       enabled: true
-      # -- Release names of kube-prometheus-stack, from which the Secret's name is derived. Helm also detects a stack
-      # that is already installed.
+      # -- Release names of kube-prometheus-stack, from which the Secrets' names are derived. Helm also detects a
+      # stack that is already installed.
       # @schema { items: { type: string, pattern: "^[a-z0-9][-a-z0-9.]*$" } }
       releases: [ kube-prometheus-stack, prometheus, monitoring, kps ]
     # -- The Secrets and ConfigMaps with the credentials of monitors, as a list of names for each namespace.

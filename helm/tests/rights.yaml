@@ -8,7 +8,12 @@
   values: { gateway: { config: { scrape: { servicemonitors: {} } }, rbac: { operatorCa: { releases: [ prometheus, kube-prometheus-stack ] } } } }
   bulkhead:
     "*": [ pods, services, nodes, endpointslices, servicemonitors, podmonitors, nodes/metrics, /metrics,
-           secrets/prometheus-kube-prometheus-admission, secrets/kube-prometheus-stack-admission ]
+           secrets/prometheus-kube-prometheus-admission, secrets/kube-prometheus-stack-admission,
+           secrets/prometheus-kube-prometheus-prometheus-token, secrets/kube-prometheus-stack-prometheus-token,
+           configmaps/kube-root-ca.crt ]
+- name: monitors without the control plane
+  values: { gateway: { config: { scrape: { servicemonitors: {} } }, rbac: { controlPlane: false, operatorCa: { releases: [ kps ] } } } }
+  bulkhead: { "*": [ pods, services, nodes, endpointslices, servicemonitors, podmonitors, secrets/kps-kube-prometheus-stack-admission ] }
 - name: monitors without the control plane and the operator's CA
   values: { gateway: { config: { scrape: { servicemonitors: {} } }, rbac: { controlPlane: false, operatorCa: { enabled: false } } } }
   bulkhead: { "*": [ pods, services, nodes, endpointslices, servicemonitors, podmonitors ] }
@@ -16,7 +21,8 @@
   values: { gateway: { config: { scrape: { servicemonitors: { namespaces: [ a ] } } }, rbac: { operatorCa: { releases: [ kps ] } } } }
   bulkhead:
     "*": [ pods, services, nodes, endpointslices, nodes/metrics, /metrics ]
-    a: [ servicemonitors, podmonitors, secrets/kps-kube-prometheus-stack-admission ]
+    a: [ servicemonitors, podmonitors, secrets/kps-kube-prometheus-stack-admission,
+         secrets/kps-kube-prometheus-stack-prometheus-token, configmaps/kube-root-ca.crt ]
 - name: everything limited to namespaces
   values:
     gateway:

@@ -54,6 +54,10 @@ precedence. They are detected with `hasKey`, because the merge functions treat `
 {{- /* A Service sends requests to a terminating pod until every kube-proxy has updated its rules. */ -}}
 {{- range $receivers }}{{ $_ := set . "shutdown_delay" "5s" }}{{ end -}}
 {{- end -}}
+{{- range pick $receive "otlp" "loki" -}}
+{{- /* A new replica gets its share of lasting connections before the autoscaler judges its effect. */ -}}
+{{- if not (hasKey . "max_connection_age") }}{{ $_ := set . "max_connection_age" "90s" }}{{ end -}}
+{{- end -}}
 {{- range $receive.syslog -}}
 {{- /* A sender over UDP stays with its replica until that one has failed its readiness checks. */ -}}
 {{- if and (include "bulkhead.port" .udp) (not (hasKey . "shutdown_delay")) }}{{ $_ := set . "shutdown_delay" "10s" }}{{ end -}}

@@ -56,6 +56,14 @@ capabilities: { drop: [ ALL ], add: [ SETUID, SETGID, SETPCAP ] }
 {{- end }}
 {{- end -}}
 
+{{/*
+The annotations of a workload's pods, called with its values. Linkerd's proxy passes requests on from the pod's own
+address, so that address must never identify a sender.
+*/}}
+{{- define "bulkhead.podAnnotations" -}}
+{{- merge (dict) (.podAnnotations | default dict) (dict "bulkhead/forwarder" "true") | toYaml -}}
+{{- end -}}
+
 {{/* The annotations of a workload's service account as YAML, or nothing. */}}
 {{- define "bulkhead.accountAnnotations" -}}
 {{- $identity := dict -}}

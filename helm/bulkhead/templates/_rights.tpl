@@ -86,29 +86,46 @@ otherwise, each definition is called with a dict of `root` and `component`.
 {{- end -}}
 
 {{/*
-Returns the Secrets with the CA of kube-prometheus-stack's operator, as a YAML list of `name` and `namespaces`. A Secret
-that is found through a monitor is granted only in that monitor's namespace, so that a monitor cannot give access to
-another team's Secret.
+Returns what the monitors of kube-prometheus-stack need, as a YAML list of `name` (RESOURCE/NAME) and `namespaces`. The
+operator's monitor has its CA in a Secret. Since version 90, those of the control plane have their token in another, and
+their CA in a ConfigMap. A stack that is found through a monitor is granted only in that monitor's namespace, so that a
+monitor cannot give access to another team's Secret.
 */}}
-{{- define "bulkhead.operatorSecrets" -}}
+{{- define "bulkhead.stackCredentials" -}}
 {{- $scrape := (include "bulkhead.config" . | fromYaml).scrape | default dict -}}
-{{- $value := .root.Values.gateway.rbac.operatorCa | default dict -}}
+{{- $rbac := .root.Values.gateway.rbac -}}
+{{- $value := $rbac.operatorCa | default dict -}}
 {{- $hasMonitors := or (hasKey $scrape "servicemonitors") (include "bulkhead.hasUnseenConfig" .) -}}
 {{- if and (eq .component "gateway") $hasMonitors (dig "enabled" true $value) -}}
 {{- $namespaces := ($scrape.servicemonitors).namespaces | default list -}}
-{{- range $value.releases }}
-{{- $prefix := ternary . (printf "%s-kube-prometheus-stack" .) (contains "kube-prometheus-stack" .) }}
-- { name: {{ trunc 26 $prefix | trimSuffix "-" }}-admission, namespaces: {{ toJson $namespaces }} }
-{{- end }}
-{{- if .root.Capabilities.APIVersions.Has "monitoring.coreos.com/v1/ServiceMonitor" }}
-{{- range $namespaces | default (list "") }}
-{{- range $monitor := (lookup "monitoring.coreos.com/v1" "ServiceMonitor" . "").items }}
-{{- if eq (dig "metadata" "labels" "app" "" $monitor) "kube-prometheus-stack-operator" }}
-{{- range regexFindAll "\"name\":\"[a-z0-9.-]+-admission\"" (toJson $monitor.spec) 1 }}
-- { name: {{ trimPrefix "\"name\":" . }}, namespaces: [ {{ quote $monitor.metadata.namespace }} ] }
-{{- end }}
-{{- end }}
-{{- end }}
+{{- $stacks := list -}}
+{{- range $value.releases -}}
+{{- $prefix := ternary . (printf "%s-kube-prometheus-stack" .) (contains "kube-prometheus-stack" .) -}}
+{{- $stacks = append $stacks (dict "name" (trunc 26 $prefix | trimSuffix "-") "namespaces" $namespaces) -}}
+{{- end -}}
+{{- if .root.Capabilities.APIVersions.Has "monitoring.coreos.com/v1/ServiceMonitor" -}}
+{{- range $namespaces | default (list "") -}}
+{{- range $monitor := (lookup "monitoring.coreos.com/v1" "ServiceMonitor" . "").items -}}
+{{- /* Any version of the stack is recognised, so that the rights still hold after its upgrade. */ -}}
+{{- $part := dig "metadata" "labels" "app" "" $monitor | trimPrefix "kube-prometheus-stack" -}}
+{{- $isOfStack := has $part (list "-operator" "-kubelet" "-apiserver" "-coredns") -}}
+{{- $name := trimSuffix $part $monitor.metadata.name -}}
+{{- range regexFindAll "\"name\":\"[a-z0-9.-]+-prometheus-token\"" (toJson $monitor.spec) 1 -}}
+{{- $name = trimPrefix "\"name\":\"" . | trimSuffix "-prometheus-token\"" -}}
+{{- $isOfStack = or $isOfStack (hasPrefix $name $monitor.metadata.name) -}}
+{{- end -}}
+{{- range regexFindAll "\"name\":\"[a-z0-9.-]+-admission\"" (toJson $monitor.spec) 1 -}}
+{{- $name = trimPrefix "\"name\":\"" . | trimSuffix "-admission\"" -}}
+{{- end -}}
+{{- if $isOfStack }}{{ $stacks = append $stacks (dict "name" $name "namespaces" (list $monitor.metadata.namespace)) }}{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- range $stacks }}
+- { name: secrets/{{ .name }}-admission, namespaces: {{ toJson .namespaces }} }
+{{- if dig "controlPlane" true $rbac }}
+- { name: secrets/{{ .name }}-prometheus-token, namespaces: {{ toJson .namespaces }} }
+- { name: configmaps/kube-root-ca.crt, namespaces: {{ toJson .namespaces }} }
 {{- end }}
 {{- end }}
 {{- end -}}
@@ -135,20 +152,20 @@ the scope of a namespace that is given as a variable. Also takes `root`.
 {{- range include "bulkhead.watched" . | fromYamlArray -}}
 {{- include "bulkhead.addToScopes" (dict "root" $.root "scopes" $watched "namespaces" .namespaces "names" .resources) -}}
 {{- end -}}
-{{- $secrets := dict -}}
-{{- range include "bulkhead.operatorSecrets" . | fromYamlArray -}}
-{{- include "bulkhead.addToScopes" (dict "root" $.root "scopes" $secrets "namespaces" .namespaces "names" (list .name)) -}}
+{{- $credentials := dict -}}
+{{- range include "bulkhead.stackCredentials" . | fromYamlArray -}}
+{{- include "bulkhead.addToScopes" (dict "root" $.root "scopes" $credentials "namespaces" .namespaces "names" (list .name)) -}}
 {{- end -}}
-{{- range $scope := concat (list "") (keys $watched $secrets) | uniq | sortAlpha -}}
+{{- range $scope := concat (list "") (keys $watched $credentials) | uniq | sortAlpha -}}
 {{- $byGroup := dict -}}
 {{- range get $watched $scope | default list | uniq | sortAlpha -}}
 {{- if not (and $scope (has . (get $watched "" | default list))) -}}
 {{- $_ := set $byGroup (get $groups .) (append (get $byGroup (get $groups .) | default list) .) -}}
 {{- end -}}
 {{- end -}}
-{{- $names := list -}}
-{{- range get $secrets $scope | default list | uniq | sortAlpha -}}
-{{- if not (and $scope (has . (get $secrets "" | default list))) }}{{ $names = append $names . }}{{ end -}}
+{{- $names := dict -}}
+{{- range get $credentials $scope | default list | uniq | sortAlpha -}}
+{{- if not (and $scope (has . (get $credentials "" | default list))) }}{{ $_ := set $names (dir .) (append (get $names (dir .) | default list) (base .)) }}{{ end -}}
 {{- end -}}
 {{- $controlPlane := and (not $scope) (dig "controlPlane" true $rbac) (include "bulkhead.presentsOwnToken" $) -}}
 {{- $extra := and (not $scope) $rbac.extraRules -}}
@@ -172,8 +189,8 @@ rules:
   - { apiGroups: [ "" ], resources: [ nodes/metrics ], verbs: [ get ] }
   - { nonResourceURLs: [ /metrics ], verbs: [ get ] }
   {{- end }}
-  {{- with $names }}
-  - { apiGroups: [ "" ], resources: [ secrets ], resourceNames: {{ toJson . }}, verbs: [ get ] }
+  {{- range $resource, $ofResource := $names }}
+  - { apiGroups: [ "" ], resources: [ {{ $resource }} ], resourceNames: {{ toJson $ofResource }}, verbs: [ get ] }
   {{- end }}
   {{- with $extra }}{{ toYaml . | nindent 2 }}{{ end }}
 ---

@@ -75,12 +75,14 @@ class Backend:
 
 
 class Sender:
-    """Sends through the Service `alloy`, from its creation until `finish`."""
+    """Sends through a Service, from its creation until `finish`."""
 
-    def __init__(self, trial: Trial, backend: Backend, metadata: Json = None, with_profiles: bool = False) -> None:
+    def __init__(
+        self, trial: Trial, backend: Backend, metadata: Json = None, with_profiles: bool = False, service: str = "alloy"
+    ) -> None:
         self.trial, self.backend = trial, backend
         self.signals = [signal for signal in DESTINATIONS if with_profiles or signal != "profiles"]
-        container = trial.container("sender", "sender.py", f"alloy.{trial.namespace}.svc", *self.signals)
+        container = trial.container("sender", "sender.py", f"{service}.{trial.namespace}.svc", *self.signals)
         trial.create_pod("sender", container, metadata)
         wait_for("the sender", self.state)
         self.send_more()

@@ -90,6 +90,7 @@ data:
         auth: none
         grpc: 0.0.0.0:4317
         http: 0.0.0.0:4318
+        max_connection_age: 90s
         shutdown_delay: 5s
     scrape:
       kubernetes:
@@ -471,6 +472,7 @@ spec:
       annotations:
         checksum/config: b84a851ee2a8321bd98361b2a1af4fde71132091247d065e4f5c1f1566edf6d3
         azure.workload.identity/skip-containers: prepare;probe
+        bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead-collector
       # Only the gateway gets a token, through a volume below. The privileged probe gets none.
@@ -764,6 +766,7 @@ data:
         auth: none
         grpc: 0.0.0.0:4317
         http: 0.0.0.0:4318
+        max_connection_age: 90s
         shutdown_delay: 5s
     scrape:
       kubernetes:
@@ -1091,7 +1094,8 @@ spec:
         helm.sh/chart: bulkhead-0.6.0
         azure.workload.identity/use: "true"
       annotations:
-        checksum/config: 31c2a87b2b4564a71e67b6de4586cb10562cdb21a15b43cab5873185f2b3160f
+        checksum/config: 35372761c39d76965e6ad3ed0ac16b4485354008ae4552df52c4ddfbb71cad7c
+        bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

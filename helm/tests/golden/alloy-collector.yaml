@@ -290,6 +290,7 @@ spec:
         helm.sh/chart: bulkhead-0.6.0
       annotations:
         checksum/config: 12ef5fa250da43cb230ecddb630992dd034c462dea24d6b70b088290d6027ee9
+        bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead-collector
       # Only the gateway gets a token, through a volume below. The privileged probe gets none.

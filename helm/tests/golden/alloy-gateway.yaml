@@ -68,6 +68,7 @@ data:
         auth: none
         grpc: 0.0.0.0:4317
         http: 0.0.0.0:4318
+        max_connection_age: 90s
         shutdown_delay: 5s
     scrape:
       annotated_pods:
@@ -211,7 +212,8 @@ rules:
   - { apiGroups: [ "monitoring.coreos.com" ], resources: [ podmonitors, servicemonitors ], verbs: [ list, watch ] }
   - { apiGroups: [ "" ], resources: [ nodes/metrics ], verbs: [ get ] }
   - { nonResourceURLs: [ /metrics ], verbs: [ get ] }
-  - { apiGroups: [ "" ], resources: [ secrets ], resourceNames: ["kps-kube-prometheus-stack-admission","kube-prometheus-stack-admission","monitoring-kube-prometheus-admission","prometheus-kube-prometheus-admission"], verbs: [ get ] }
+  - { apiGroups: [ "" ], resources: [ configmaps ], resourceNames: ["kube-root-ca.crt"], verbs: [ get ] }
+  - { apiGroups: [ "" ], resources: [ secrets ], resourceNames: ["kps-kube-prometheus-stack-admission","kps-kube-prometheus-stack-prometheus-token","kube-prometheus-stack-admission","kube-prometheus-stack-prometheus-token","monitoring-kube-prometheus-admission","monitoring-kube-prometheus-prometheus-token","prometheus-kube-prometheus-admission","prometheus-kube-prometheus-prometheus-token"], verbs: [ get ] }
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -332,6 +334,7 @@ data:
         auth: none
         grpc: 0.0.0.0:4317
         http: 0.0.0.0:4318
+        max_connection_age: 90s
         shutdown_delay: 5s
     scrape:
       annotated_pods:
@@ -558,7 +561,8 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.6.0
       annotations:
-        checksum/config: ca5fb7c24ac99d22079490d244a893edf8bd61eb0064ed76ede4fe4326bc2378
+        checksum/config: 9d39996a4dce976ca211973e00b31d1841891a3b8d91c03bceef7f08d2740d40
+        bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

@@ -276,6 +276,7 @@ spec:
         helm.sh/chart: bulkhead-0.6.0
       annotations:
         checksum/config: 4f200fdf24a29c4ce14640a1fa6c159b535aacb0bbe100d28171374100b631fb
+        bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead-collector
       # Only the gateway gets a token, through a volume below. The privileged probe gets none.

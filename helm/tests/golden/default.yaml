@@ -13,6 +13,7 @@ To list what is not collected or delivered:
     kubectl -n telemetry exec svc/bulkhead -- gateway problems
 
 Clustering is disabled. Each replica scrapes all targets, and a replica that leaves does not hand over its backlog.
+OTLP deltas need clustering or a single replica, because the replicas would write their sums to the same series.
 
 The node agents read the nodes' logs and processes, which requires the Pod Security level `privileged`:
     kubectl label namespace telemetry pod-security.kubernetes.io/enforce=privileged --overwrite
@@ -65,6 +66,7 @@ data:
         auth: none
         grpc: 0.0.0.0:4317
         http: 0.0.0.0:4318
+        max_connection_age: 90s
         shutdown_delay: 5s
     scrape:
       self: {}
@@ -340,6 +342,7 @@ spec:
         helm.sh/chart: bulkhead-0.6.0
       annotations:
         checksum/config: 3b62123b25e5c881a8ce5ebe57cd971ed1f262058b1dbd5e90cb19f03f43d6f0
+        bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead-collector
       # Only the gateway gets a token, through a volume below. The privileged probe gets none.
@@ -562,6 +565,7 @@ data:
         auth: none
         grpc: 0.0.0.0:4317
         http: 0.0.0.0:4318
+        max_connection_age: 90s
         shutdown_delay: 5s
     scrape:
       self: {}
@@ -738,7 +742,8 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.6.0
       annotations:
-        checksum/config: 692e2a9d4a359bf4d430b11f7e3dee1d97cf5bf6eab3c825703f130c138cdce5
+        checksum/config: 05cdc447ad7954507905c865560ca317c3f9367b5eb0997a9649ebe34f182ab4
+        bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

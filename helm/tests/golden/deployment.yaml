@@ -67,6 +67,7 @@ data:
         auth: none
         grpc: 0.0.0.0:4317
         http: 0.0.0.0:4318
+        max_connection_age: 90s
         shutdown_delay: 5s
     scrape:
       self: {}
@@ -266,6 +267,7 @@ data:
         auth: none
         grpc: 0.0.0.0:4317
         http: 0.0.0.0:4318
+        max_connection_age: 90s
         shutdown_delay: 5s
     scrape:
       self: {}
@@ -492,7 +494,8 @@ spec:
         helm.sh/chart: bulkhead-0.6.0
         azure.workload.identity/use: "true"
       annotations:
-        checksum/config: 0f81a9622ae2da2930f1b778af1dc465482080485e11c7d83bd057095256b969
+        checksum/config: a9221482c7f86153db671f81482beec6e7a4572d7ca5ba7e129df8bf25f07dcf
+        bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

@@ -73,6 +73,7 @@ data:
         auth: none
         grpc: 0.0.0.0:4317
         http: "off"
+        max_connection_age: 90s
         shutdown_delay: 5s
     scrape:
       self: {}
@@ -293,6 +294,7 @@ data:
         auth: none
         grpc: 0.0.0.0:4317
         http: "off"
+        max_connection_age: 90s
         shutdown_delay: 5s
     scrape:
       self: {}
@@ -503,7 +505,8 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.6.0
       annotations:
-        checksum/config: 70dcb25510682b8197943d6ba77039f0980962b819a3815b774685fea4439889
+        checksum/config: f804d30289db896966b1e40381c08e82311b1c9d06ba72a5d17695017b5f0cd8
+        bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

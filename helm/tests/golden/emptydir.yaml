@@ -13,6 +13,7 @@ To list what is not collected or delivered:
     kubectl -n telemetry exec svc/bulkhead -- gateway problems
 
 Clustering is disabled. Each replica scrapes all targets, and a replica that leaves does not hand over its backlog.
+OTLP deltas need clustering or a single replica, because the replicas would write their sums to the same series.
 
 No destination is configured in `send`. Received data is shown in the web UI for a few minutes, but is not forwarded.
 
@@ -58,6 +59,7 @@ data:
         auth: none
         grpc: 0.0.0.0:4317
         http: 0.0.0.0:4318
+        max_connection_age: 90s
         shutdown_delay: 5s
     scrape:
       self: {}
@@ -186,7 +188,8 @@ rules:
   - { apiGroups: [ "networking.k8s.io" ], resources: [ ingresses ], verbs: [ list, watch ] }
   - { apiGroups: [ "" ], resources: [ nodes/metrics ], verbs: [ get ] }
   - { nonResourceURLs: [ /metrics ], verbs: [ get ] }
-  - { apiGroups: [ "" ], resources: [ secrets ], resourceNames: ["kps-kube-prometheus-stack-admission","kube-prometheus-stack-admission","monitoring-kube-prometheus-admission","prometheus-kube-prometheus-admission"], verbs: [ get ] }
+  - { apiGroups: [ "" ], resources: [ configmaps ], resourceNames: ["kube-root-ca.crt"], verbs: [ get ] }
+  - { apiGroups: [ "" ], resources: [ secrets ], resourceNames: ["kps-kube-prometheus-stack-admission","kps-kube-prometheus-stack-prometheus-token","kube-prometheus-stack-admission","kube-prometheus-stack-prometheus-token","monitoring-kube-prometheus-admission","monitoring-kube-prometheus-prometheus-token","prometheus-kube-prometheus-admission","prometheus-kube-prometheus-prometheus-token"], verbs: [ get ] }
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -235,6 +238,7 @@ data:
         auth: none
         grpc: 0.0.0.0:4317
         http: 0.0.0.0:4318
+        max_connection_age: 90s
         shutdown_delay: 5s
     scrape:
       self: {}
@@ -330,7 +334,8 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.6.0
       annotations:
-        checksum/config: 037dbb08e0bebecb7a1e75edef56896f841c98d4ef55d02c758fd40d3111261b
+        checksum/config: 97074d281ab397faf46418a79e089b21108c70a204aeaf4c5ac954a55186fc0d
+        bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

@@ -74,6 +74,7 @@ data:
         auth: none
         grpc: 0.0.0.0:4317
         http: 0.0.0.0:4318
+        max_connection_age: 90s
         shutdown_delay: 5s
       remote_write:
         auth: none
@@ -404,6 +405,7 @@ spec:
         helm.sh/chart: bulkhead-0.6.0
       annotations:
         checksum/config: 8a40518b5c82fa187886f0f9761dff4a3bf5815425894359b417ccee7734410a
+        bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead-collector
       # Only the gateway gets a token, through a volume below. The privileged probe gets none.
@@ -708,6 +710,7 @@ data:
         auth: none
         grpc: 0.0.0.0:4317
         http: 0.0.0.0:4318
+        max_connection_age: 90s
         shutdown_delay: 5s
       remote_write:
         auth: none
@@ -911,7 +914,8 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.6.0
       annotations:
-        checksum/config: 15a535666cea38f2327917aa11c9ac4b721a0a12aa49c32b6aac36bf899a10f1
+        checksum/config: 80a123eaa55351a00fd75d9bf16097ee4a27da1cd42f6e12d0997beb7acf2221
+        bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

@@ -64,6 +64,7 @@ data:
         auth: none
         grpc: 0.0.0.0:4317
         http: 0.0.0.0:4318
+        max_connection_age: 90s
         shutdown_delay: 5s
     scrape:
       self: {}
@@ -290,6 +291,7 @@ data:
         auth: none
         grpc: 0.0.0.0:4317
         http: 0.0.0.0:4318
+        max_connection_age: 90s
         shutdown_delay: 5s
     scrape:
       self: {}
@@ -496,7 +498,8 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.6.0
       annotations:
-        checksum/config: 7e1e296ca514f5e7f165cbf093e7cd174fabe060ea0d5ab1efd2e89b6d69b095
+        checksum/config: 7645ff4a67c36552ed5f20f25cb865f0239e043581a170c76e20ec674e7ce71d
+        bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

@@ -68,6 +68,7 @@ data:
         auth: none
         grpc: 0.0.0.0:4317
         http: 0.0.0.0:4318
+        max_connection_age: 90s
         shutdown_delay: 5s
     scrape:
       kubernetes:
@@ -313,6 +314,7 @@ data:
         auth: none
         grpc: 0.0.0.0:4317
         http: 0.0.0.0:4318
+        max_connection_age: 90s
         shutdown_delay: 5s
     scrape:
       kubernetes:
@@ -519,7 +521,8 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.6.0
       annotations:
-        checksum/config: a538a6b1f239d34cb8172c170657d44c75a47f4bb62419d19610a891f4536de1
+        checksum/config: dca73481f77a1cefca7f595aaf8b5e343b38eceb5faed54020a8d299ad153a89
+        bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

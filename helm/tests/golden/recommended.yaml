@@ -89,6 +89,7 @@ data:
         auth: none
         grpc: 0.0.0.0:4317
         http: 0.0.0.0:4318
+        max_connection_age: 90s
         shutdown_delay: 5s
     scrape:
       kubernetes:
@@ -462,6 +463,7 @@ spec:
         helm.sh/chart: bulkhead-0.6.0
       annotations:
         checksum/config: 3963dfbeba96cd6a7bae33a700d53bd8a5d098822b8ea8d6ff28d4e4f2b99a93
+        bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead-collector
       # Only the gateway gets a token, through a volume below. The privileged probe gets none.
@@ -845,6 +847,7 @@ data:
         auth: none
         grpc: 0.0.0.0:4317
         http: 0.0.0.0:4318
+        max_connection_age: 90s
         shutdown_delay: 5s
     scrape:
       kubernetes:
@@ -1113,7 +1116,8 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.6.0
       annotations:
-        checksum/config: 47c0eb620e28b619758d7ca20d48678c38d42526c5e77c72ab42ab1c8399d48f
+        checksum/config: 5e63f870297a688ae317e555e762726f6593d1a9f556a5f171e40456666851ad
+        bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

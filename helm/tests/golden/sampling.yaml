@@ -74,6 +74,7 @@ data:
         auth: none
         grpc: 0.0.0.0:4317
         http: 0.0.0.0:4318
+        max_connection_age: 90s
         shutdown_delay: 5s
     scrape:
       self: {}
@@ -431,6 +432,7 @@ spec:
         helm.sh/chart: bulkhead-0.6.0
       annotations:
         checksum/config: c351e816daedcac471332277d14b9e68889f8555791121fca42d7eb6581903e0
+        bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead-collector
       # Only the gateway gets a token, through a volume below. The privileged probe gets none.
@@ -703,6 +705,7 @@ data:
         auth: none
         grpc: 0.0.0.0:4317
         http: 0.0.0.0:4318
+        max_connection_age: 90s
         shutdown_delay: 5s
     scrape:
       self: {}
@@ -920,7 +923,8 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.6.0
       annotations:
-        checksum/config: 107672932b601df2f9f687aa3648bebf1d8c97aa420034f40d41c76ff40a8568
+        checksum/config: c62686b0ed5ec01b7e7c4584a506166e826165d34e8e9d15dd96b6420a6d87c0
+        bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

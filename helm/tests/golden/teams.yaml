@@ -85,6 +85,7 @@ data:
         auth:
           tenant_tokens: /etc/bulkhead/secrets/tenants
         listen: 0.0.0.0:3500
+        max_connection_age: 90s
         shutdown_delay: 5s
       syslog:
         network:
@@ -445,6 +446,7 @@ spec:
         helm.sh/chart: bulkhead-0.6.0
       annotations:
         checksum/config: c43d8c4af9055cdc6e7057ca0ebd433420ac259328f4731a8ebf4887d9c38cf3
+        bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead-collector
       # Only the gateway gets a token, through a volume below. The privileged probe gets none.
@@ -759,6 +761,7 @@ data:
         auth:
           tenant_tokens: /etc/bulkhead/secrets/tenants
         listen: 0.0.0.0:3500
+        max_connection_age: 90s
         shutdown_delay: 5s
       syslog:
         network:
@@ -1016,7 +1019,8 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.6.0
       annotations:
-        checksum/config: 84fa8b02239ad5dacff5c270707f2fd88b1137f518c793b04397c2cfb3d19349
+        checksum/config: 8ae40f9cc9b924698fb2e9c6e3f76b1a7f46a84447ec1dda3214bc81517d6d24
+        bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

@@ -86,6 +86,13 @@ loadgen_image() {
     load_image '{"User":"473:473","Entrypoint":["/usr/bin/loadgen"]}' "$REGISTRY/bulkhead-loadgen:$2"
 }
 
+# nginx_image PROGRAM
+nginx_image() {
+    new_image
+    add_program "$1" nginx
+    load_image '{"Entrypoint":["/usr/bin/nginx"]}' localhost/nginx:1
+}
+
 # images DIRECTORY: users, paths and entry points match the Dockerfile, and there is no shell. The libraries
 # come from this machine. The tag `earlier` has BULKHEAD_OLD_GATEWAY and BULKHEAD_OLD_PROBE, if they are set.
 images() {
@@ -99,5 +106,6 @@ images() {
     fi
     probe_image "${BULKHEAD_OLD_PROBE:-$1/probe}" earlier
     probe_image "$1/probe" "$version"
+    [ -z "${BULKHEAD_NGINX_BIN:-}" ] || nginx_image "$BULKHEAD_NGINX_BIN"
     [ ! -e "$1/loadgen" ] || loadgen_image "$1/loadgen" "$version"
 }

@@ -1,5 +1,6 @@
 # A node's file system, with the configuration of its network, containerd, kubelet and kube-proxy.
 # nodeN has the address 10.250.0.1N, and its pods are in 10.244.N.0/24.
+# As on AKS, the logs of system pods have a second hard link, and the kubelet signs its own serving certificate.
 # shellcheck shell=bash
 
 start_node() {
@@ -20,7 +21,8 @@ node_files() {
     echo "nameserver $HUB" >"$root/etc/resolv.conf"
     openssl rand -hex 16 >"$root/etc/machine-id"
     signed_certificate "$name" "/O=system:nodes/CN=system:node:$name" "DNS:$name,IP:$address"
-    cp "$PKI/ca.crt" "$PKI/$name".{crt,key} "$root/etc/kubernetes/"
+    certificate "$name-serving" "/CN=$name" -addext "subjectAltName=DNS:$name"
+    cp "$PKI/ca.crt" "$PKI/$name-serving".{crt,key} "$root/etc/kubernetes/"
     kubeconfig "$name" >"$root/etc/kubernetes/kubelet.kubeconfig"
     kubeconfig kube-proxy >"$root/etc/kubernetes/proxy.kubeconfig"
     cat >"$root/etc/cni/net.d/10-pods.conflist" <<END
@@ -40,8 +42,8 @@ END
 apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
 authentication: { x509: { clientCAFile: /etc/kubernetes/ca.crt } }
-tlsCertFile: /etc/kubernetes/$name.crt
-tlsPrivateKeyFile: /etc/kubernetes/$name.key
+tlsCertFile: /etc/kubernetes/$name-serving.crt
+tlsPrivateKeyFile: /etc/kubernetes/$name-serving.key
 clusterDNS: [ $HUB ]
 clusterDomain: cluster.local
 failSwapOn: false
@@ -77,6 +79,16 @@ ip link set eth0 up
 ip route add default via $HUB
 echo 1 >/proc/sys/net/ipv4/ip_forward
 forever() { while :; do "\$@" || sleep 1; done >>"/var/log/\$1.log" 2>&1; }
+link_system_logs() {
+    mkdir -p /var/log/azure/aks/pods
+    while sleep 0.5; do
+        for log in /var/log/containers/*_kube-system_*.log; do
+            link=/var/log/azure/aks/pods/\${log##*/}
+            [ ! -e "\$log" ] || [ -e "\$link" ] || ln -L "\$log" "\$link"
+        done
+    done
+}
+forever link_system_logs &
 forever containerd &
 forever kubelet --config /etc/kubernetes/kubelet.yaml --kubeconfig /etc/kubernetes/kubelet.kubeconfig \
     --node-ip $address &

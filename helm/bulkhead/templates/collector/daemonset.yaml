@@ -31,7 +31,7 @@ spec:
         azure.workload.identity/skip-containers: prepare;probe
         {{- end }}
         {{- end }}
-        {{- with $values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
+        {{- include "bulkhead.podAnnotations" $values | nindent 8 }}
     spec:
       serviceAccountName: {{ include "bulkhead.collector.serviceAccount" . }}
       # Only the gateway gets a token, through a volume below. The privileged probe gets none.

@@ -41,7 +41,7 @@ spec:
         {{- with include "bulkhead.podLabels" $workload }}{{ nindent 8 . }}{{ end }}
       annotations:
         checksum/config: {{ include "bulkhead.config" $workload | sha256sum }}
-        {{- with $values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
+        {{- include "bulkhead.podAnnotations" $values | nindent 8 }}
     spec:
       serviceAccountName: {{ include "bulkhead.gateway.serviceAccount" . }}
       # The environment variables of a Service named bulkhead would be mistaken for settings.

@@ -2,6 +2,7 @@
 
 from . import (  # noqa: F401
     routine,
+    aks,
     problems,
     faults,
     upgrades,

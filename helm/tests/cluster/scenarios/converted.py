@@ -109,27 +109,39 @@ def check_profiled_ports(trial: Trial, release: Release) -> None:
     expect(not trial.alerts.query('ALERTS{alertname="ProfilePullsFailing"}'), "ProfilePullsFailing is pending")
 
 
-@scenario(alone=True)
-def converted(trial: Trial) -> None:
-    """Every record has exactly the labels that Alloy would give it, except for what the report announces."""
-    trial.require_local("the values name the namespace monitoring, and change a kernel setting of the nodes")
+def convert(trial: Trial) -> tuple[Path, str]:
+    """Returns the file with the converted values, and the report."""
     values, report = trial.directory / "values.yaml", trial.directory / "report.md"
     gateway = Path(os.environ["BULKHEAD_BIN_DIR"]) / "gateway"
     trial.cluster.run(gateway, "convert", *VALUES, "--output", values, "--report", report)
-    for (flow, label), words in REPORTED.items():
-        trial.check(words in report.read_text(), f"the report does not announce `{label}` for {flow}")
+    return values, report.read_text()
 
-    trial.create_namespace("monitoring", level="privileged")
-    create_backends(trial)
+
+def install(trial: Trial, values: Path, *more: str) -> Release:
+    """Installs converted values, with the settings that the test cluster needs and `more`."""
     release = Release(trial)
     release.uninstall_at_the_end()
-    settings = [f"global.imageRegistry={trial.settings.registry}"]
+    settings = [f"global.imageRegistry={trial.settings.registry}", *more]
     settings += [f"{name}.resources.requests.cpu=100m" for name in ("gateway", "collector")]
     settings += [f"monitoring.interval={INTERVAL}"]
     settings += [f"gateway.config.send.remote_write.alerts.url={trial.alerts.only_receive()}"]
     settings += ["gateway.config.send.remote_write.alerts.native_histograms=false"]
     release.helm("install", CHART, f"--values={values}", f"--set={','.join(settings)}", "--wait", TIMEOUT)
     release.wait_for_replicas(2)
+    return release
+
+
+@scenario(alone=True)
+def converted(trial: Trial) -> None:
+    """Every record has exactly the labels that Alloy would give it, except for what the report announces."""
+    trial.require_local("the values name the namespace monitoring, and change a kernel setting of the nodes")
+    values, report = convert(trial)
+    for (flow, label), words in REPORTED.items():
+        trial.check(words in report, f"the report does not announce `{label}` for {flow}")
+
+    trial.create_namespace("monitoring", level="privileged")
+    create_backends(trial)
+    release = install(trial, values)
     ports = {port["port"] for port in trial.get("Service", "alloy")["spec"]["ports"]}
     trial.check(ports == {12345, 4317, 4318}, f"the Service alloy has the ports {ports}")
 

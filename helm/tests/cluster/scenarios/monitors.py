@@ -36,11 +36,10 @@ class Stack:
         self.expected: dict[str, int] = {}
         self.stand_ins: list[str] = []
 
-    def monitor(self, name: str, endpoints: list[Json], targets: int, labels: Json = None, **spec: Json) -> None:
+    def monitor(self, name: str, endpoints: list[Json], targets: int, **spec: Json) -> None:
         spec = {"jobLabel": "jobLabel", "selector": {"matchLabels": {"jobLabel": name}}, "endpoints": endpoints} | spec
-        self.trial.create(
-            "ServiceMonitor", f"{STACK}-{name}", {"labels": {"release": "trial", **(labels or {})}}, spec=spec
-        )
+        labels = {"release": "trial", "app": f"kube-prometheus-stack-{name}"}
+        self.trial.create("ServiceMonitor", f"{STACK}-{name}", {"labels": labels}, spec=spec)
         for number in range(len(endpoints)):
             self.expected[f"serviceMonitor/{self.trial.namespace}/{STACK}-{name}/{number}"] = targets
 
@@ -51,11 +50,11 @@ class Stack:
         self.trial.create("Endpoints", name, metadata, subsets=[{"addresses": addresses, "ports": ports}])
         self.monitor(name, [{"port": "metrics", **endpoint} for endpoint in endpoints], len(addresses))
 
-    def stand_in(self, name: str, *endpoints: Json, port: int = 8080, labels: Json = None) -> None:
+    def stand_in(self, name: str, *endpoints: Json, port: int = 8080) -> None:
         ports = [{"name": one["port"], "port": 9000 + n, "targetPort": port} for n, one in enumerate(endpoints)]
         spec = {"selector": {"app": "exporter"}, "ports": ports}
         self.trial.create("Service", name, {"labels": {"jobLabel": name}}, spec=spec)
-        self.monitor(name, list(endpoints), 1, labels)
+        self.monitor(name, list(endpoints), 1)
         self.stand_ins += [name] * len(endpoints)
 
     def operator(self) -> None:
@@ -69,7 +68,17 @@ class Stack:
         trial.create_pod("exporter", container, volumes=[{"name": "tls", "secret": {"secretName": secret}}])
         tls = {"serverName": name, "ca": {"secret": {"name": secret, "key": "ca", "optional": False}}}
         endpoint = {"port": "https", "scheme": "https", "honorLabels": True, "tlsConfig": tls}
-        self.stand_in("operator", endpoint, port=8443, labels={"app": "kube-prometheus-stack-operator"})
+        self.stand_in("operator", endpoint, port=8443)
+
+    def api_server(self, access: Json) -> None:
+        self.monitor(
+            "apiserver",
+            [{**access, "port": "https", "scheme": "https"}],
+            len(self.trial.cluster.get("EndpointSlice", "default", "kubernetes")["endpoints"]),
+            jobLabel="component",
+            namespaceSelector={"matchNames": ["default"]},
+            selector={"matchLabels": {"component": "apiserver", "provider": "kubernetes"}},
+        )
 
     def kubernetes(self) -> None:
         trial = self.trial
@@ -78,15 +87,7 @@ class Stack:
         kubelet["relabelings"] = [{"sourceLabels": ["__metrics_path__"], "targetLabel": "metrics_path"}]
         cadvisor = {"path": "/metrics/cadvisor", "interval": "10s", "trackTimestampsStaleness": True}
         self.component("kubelet", nodes, 10250, kubelet, kubelet | cadvisor, kubelet | {"path": "/metrics/probes"})
-        tls = {"caFile": f"{ACCOUNT}/ca.crt", "serverName": "kubernetes"}
-        self.monitor(
-            "apiserver",
-            [{**TOKEN, "port": "https", "scheme": "https", "tlsConfig": tls}],
-            len(trial.cluster.get("EndpointSlice", "default", "kubernetes")["endpoints"]),
-            jobLabel="component",
-            namespaceSelector={"matchNames": ["default"]},
-            selector={"matchLabels": {"component": "apiserver", "provider": "kubernetes"}},
-        )
+        self.api_server({**TOKEN, "tlsConfig": {"caFile": f"{ACCOUNT}/ca.crt", "serverName": "kubernetes"}})
         control_plane = [
             {"ip": trial.cluster.get("EndpointSlice", "default", "kubernetes")["endpoints"][0]["addresses"][0]}
         ]

@@ -11,7 +11,7 @@ mod service;
 mod workloads;
 
 use crate::conversion::{Conversion, SourceSection, as_text};
-use crate::graph::{ProbeFiles, SourceKind};
+use crate::graph::{Graph, ProbeFiles, SourceKind};
 use crate::lower::verified;
 use crate::read::wrapped::{is_unset, list};
 use crate::report::ItemStatus;
@@ -104,6 +104,10 @@ const MISPLACED: [&str; 9] = [
     "extraVolumeMounts",
 ];
 
+/// The objects of the Prometheus operator, which may name Secrets and ConfigMaps.
+const OPERATOR_OBJECTS: [SourceKind; 4] =
+    [SourceKind::ServiceMonitors, SourceKind::PodMonitors, SourceKind::Probes, SourceKind::ScrapeConfigs];
+
 /// Returns a conversion whose result is for our chart.
 pub(crate) fn start() -> Conversion {
     Conversion::in_chart(SECRET)
@@ -150,6 +154,7 @@ pub(crate) fn convert(conversion: &mut Conversion, start: Position, values: Body
             let what = "the replicas authenticate each other with a key, which `helm install` generates";
             conversion.changed(alloy, what, "with `helm template`, create the key yourself and set `existingSecret`");
         }
+        report_credentials(conversion, whole, &graph);
         let names = "the StatefulSet, its autoscaler and the `job` of its own metrics are named `bulkhead`, the pods \
             `bulkhead-N`, and their container `gateway`";
         conversion.changed(controller, names, RENAME);
@@ -185,6 +190,17 @@ pub(crate) fn convert(conversion: &mut Conversion, start: Position, values: Body
     compare::report(conversion, whole, &before, &result);
     conversion.finish(whole, &[]);
     result
+}
+
+/// Alloy's chart may read every Secret and ConfigMap, and ours only those that it is told.
+fn report_credentials(conversion: &mut Conversion, whole: SourceSection<'_>, graph: &Graph) {
+    if OPERATOR_OBJECTS.iter().any(|kind| graph.sources.has(*kind)) {
+        let what = "the old release could read all Secrets and ConfigMaps, and the new one reads only those of \
+            kube-prometheus-stack";
+        let fix =
+            "list those of other monitors in `gateway.rbac.credentials`; `gateway problems` names the missing ones";
+        conversion.changed(whole, what, fix);
+    }
 }
 
 /// Returns the variable of our chart that has the value of HOSTNAME in Alloy's, which is the name of the node.

@@ -301,7 +301,7 @@ pub(super) fn pushed(alloy: &mut AlloyConversion<'_>, at: usize) {
         "is replaced by `receive.otlp.http`",
     );
     let fix = "point SDKs at the OTLP/HTTP port (4318), and make sure that `receive.otlp.http` is set";
-    alloy.conversion.changed(part, "`/ingest` is served on the OTLP/HTTP port", fix);
+    alloy.conversion.changed(part, "`/ingest` and `push.v1` are served on the OTLP/HTTP port", fix);
     if !alloy.graph.components.iter().any(|part| part.kind == "otelcol.receiver.otlp") {
         let receive = alloy.conversion.graph.sources.entry(SourceKind::Otlp).keys();
         receive.put("http", Yaml::text("0.0.0.0:4318"));
