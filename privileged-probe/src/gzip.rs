@@ -83,7 +83,7 @@ impl Survey {
     }
 }
 
-/// Handles one request. Fails only if writing to `out` fails.
+/// Handles one request. Fails if reading the file or writing to `out` fails, and the reply then stays incomplete.
 pub fn serve(file: &File, request: &Request, out: &mut impl Write) -> io::Result<()> {
     let mut blocks = Blocks::new(file);
     let mut reply = match request {
@@ -96,7 +96,7 @@ pub fn serve(file: &File, request: &Request, out: &mut impl Write) -> io::Result
             }
             head
         }
-        Request::Survey(offsets) => survey(blocks, offsets).encode(),
+        Request::Survey(offsets) => survey(&mut blocks, offsets).encode(),
         Request::Read(from) => {
             let mut skip = *from;
             while let Some(block) = blocks.next() {
@@ -104,14 +104,17 @@ pub fn serve(file: &File, request: &Request, out: &mut impl Write) -> io::Result
                 skip -= skipped;
                 out.write_all(&block[skipped as usize..])?;
             }
-            return Ok(());
+            return blocks.read_error.map_or(Ok(()), Err);
         }
     };
+    if let Some(error) = blocks.read_error {
+        return Err(error);
+    }
     reply.push(COMPLETE);
     out.write_all(&reply)
 }
 
-fn survey(mut blocks: Blocks<'_>, offsets: &[u64]) -> Survey {
+fn survey(blocks: &mut Blocks<'_>, offsets: &[u64]) -> Survey {
     let mut size = 0;
     let mut tail = Tail::default();
     let mut tails = BTreeMap::new();
@@ -136,12 +139,21 @@ struct Blocks<'a> {
     decompressed: u64,
     has_text: bool,
     is_damaged: bool,
+    /// The error of the disk that has ended the content. The file may still be intact.
+    read_error: Option<io::Error>,
 }
 
 impl Blocks<'_> {
     fn new(file: &File) -> Blocks<'_> {
         let decoder = MultiGzDecoder::new(Positioned { file, offset: 0 });
-        Blocks { decoder, block: vec![0; BLOCK_BYTES], decompressed: 0, has_text: false, is_damaged: false }
+        Blocks {
+            decoder,
+            block: vec![0; BLOCK_BYTES],
+            decompressed: 0,
+            has_text: false,
+            is_damaged: false,
+            read_error: None,
+        }
     }
 
     fn next(&mut self) -> Option<&[u8]> {
@@ -158,17 +170,19 @@ impl Blocks<'_> {
     fn fill(&mut self) -> usize {
         self.is_damaged |= self.decompressed >= CONTENT_BYTES_MAX;
         let mut len = 0;
-        while len < BLOCK_BYTES && !self.is_damaged {
+        while len < BLOCK_BYTES && !self.is_damaged && self.read_error.is_none() {
             // Read in small steps, because the output of the step that hits corrupt data is lost.
             match self.decoder.read(&mut self.block[len..BLOCK_BYTES.min(len + 4 * TAIL_BYTES)]) {
                 Ok(0) => break,
                 Ok(read) => len += read,
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
+                Err(e) if e.raw_os_error().is_some() => self.read_error = Some(e),
                 Err(_) => self.is_damaged = true,
             }
         }
         self.decompressed += len as u64;
-        len
+        // A block that an error has cut short would change the boundaries.
+        if self.read_error.is_some() { 0 } else { len }
     }
 }
 

@@ -125,7 +125,7 @@ fn create(dir: &Path, uid: u32) -> io::Result<OwnedFd> {
     let opened = File::options().read(true).custom_flags(OFlag::O_DIRECTORY.bits()).open(dir)?;
     // A mistake in the path, or a link in a user's directory, must not open up a directory such as /etc.
     let real = fs::read_link(format!("/proc/self/fd/{}", opened.as_raw_fd()))?;
-    if !real.as_os_str().as_bytes().ends_with(b"containers") || real.join("storage").exists() {
+    if !real.as_os_str().as_bytes().ends_with(b"containers") || real.join("storage").try_exists()? {
         let why = "it is neither Docker's `containers` directory nor Podman's `overlay-containers`";
         return Err(io::Error::new(ErrorKind::InvalidFilename, why));
     }

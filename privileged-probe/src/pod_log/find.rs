@@ -154,7 +154,7 @@ impl Walk<'_> {
         match listed.result {
             Ok(()) => self.scanned.watched.push((self.index, dir)),
             // A directory that disappeared during the scan is not counted as refused.
-            Err(Refusal::Other) => {}
+            Err(Refusal::Gone) => {}
             // `**` passes over symlinks, most of which do not lead to a directory.
             Err(Refusal::Link) if self.places[self.index].patterns().iter().any(Levels::is_recursive) => {}
             Err(refusal) => self.refuse(&dir, refusal),

@@ -337,7 +337,9 @@ impl LogRoot {
             }
             Refusal::Unreadable => "see the probe's process log for the error, and check the disk".into(),
             Refusal::Unsaved => "make the probe's state directory writable, and free space on its disk".into(),
-            Refusal::Other => "the probe retries every few seconds; check the open file limit and the disk".into(),
+            Refusal::Gone | Refusal::Other => {
+                "the probe retries every few seconds; check the open file limit and the disk".into()
+            }
         }
     }
 }

@@ -191,7 +191,7 @@ impl Positions {
         };
 
         let path = dir.join(NAME);
-        let stored = match read(&path) {
+        let stored = match read_patiently(&path) {
             Ok(stored) => stored,
             Err(e) if e.kind() == io::ErrorKind::NotFound => return (positions, None),
             Err(e) => {
@@ -468,6 +468,24 @@ fn write(dir: &Path, stored: &Stored) -> io::Result<()> {
     file.sync_all()?;
     fs::rename(&temporary, dir.join(NAME))?;
     File::open(dir)?.sync_all()
+}
+
+/// Waits for a disk that fails, because the file would otherwise be replaced although it is intact.
+fn read_patiently(path: &Path) -> io::Result<Stored> {
+    const RETRIES: u32 = 60;
+    const PAUSE: std::time::Duration = std::time::Duration::from_secs(1);
+    for retry in 0..RETRIES {
+        match read(path) {
+            Err(error) if error.raw_os_error() == Some(nix::libc::EIO) => {
+                if retry == 0 {
+                    tracing::warn!(?path, %error, "cannot load the read positions; waiting for the disk");
+                }
+                std::thread::sleep(PAUSE);
+            }
+            result => return result,
+        }
+    }
+    read(path)
 }
 
 fn read(path: &Path) -> io::Result<Stored> {

@@ -49,7 +49,9 @@ pub(super) enum Refusal {
     Unreadable,
     /// The file was rewritten, and its new position cannot be saved.
     Unsaved,
-    /// The file disappeared, or the system returned another error.
+    /// A directory has disappeared since its name was listed.
+    Gone,
+    /// The system returned another error.
     Other,
 }
 
@@ -71,7 +73,7 @@ impl Refusal {
             Refusal::TooMany(_) => "too_many",
             Refusal::Unreadable => "unreadable",
             Refusal::Unsaved => "position_not_saved",
-            Refusal::Other => "other",
+            Refusal::Gone | Refusal::Other => "other",
         }
     }
 
@@ -89,7 +91,7 @@ impl Refusal {
             Refusal::TooMany(_) => "it has too many entries",
             Refusal::Unreadable => "reading it has failed",
             Refusal::Unsaved => "its position cannot be saved",
-            Refusal::Other => "it cannot be opened",
+            Refusal::Gone | Refusal::Other => "it cannot be opened",
         }
     }
 }
@@ -157,15 +159,15 @@ impl Root {
     pub(super) fn list(&self, dir: &[u8], mut each: impl FnMut(&[u8], EntryType)) -> Result<(), Refusal> {
         let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NONBLOCK;
         let (mut names, mut rest) = self.call(dir, move |root, dir| {
-            let opened = resolve(root, dir, flags).and_then(Dir::from_fd).map_err(refusal)?;
-            Ok(next_names(opened.into_iter()))
+            let opened = resolve(root, dir, flags).and_then(Dir::from_fd).map_err(listing_refusal)?;
+            next_names(opened.into_iter())
         })?;
         loop {
             for (name, kind) in names.iter().filter(|(name, _)| name != b"." && name != b"..") {
                 each(name, *kind);
             }
             let Some(entries) = rest else { return Ok(()) };
-            (names, rest) = self.call(dir, move |_, _| Ok(next_names(entries)))?;
+            (names, rest) = self.call(dir, move |_, _| next_names(entries))?;
         }
     }
 
@@ -225,19 +227,26 @@ fn resolve(root: &OwnedFd, path: &[u8], flags: OFlag) -> Result<OwnedFd, Errno> 
     Err(Errno::EAGAIN)
 }
 
+type Names = Vec<(Vec<u8>, EntryType)>;
+
 /// Reads some names of a directory, and returns the directory if it may have more.
-fn next_names(mut entries: OwningIter) -> (Vec<(Vec<u8>, EntryType)>, Option<OwningIter>) {
-    let named = entries.by_ref().take(NAMES_AT_ONCE).map_while(Result::ok).map(|entry| {
+fn next_names(mut entries: OwningIter) -> Result<(Names, Option<OwningIter>), Refusal> {
+    let mut names = Vec::new();
+    for entry in entries.by_ref().take(NAMES_AT_ONCE) {
+        let entry = entry.map_err(listing_refusal)?;
         let kind = match entry.file_type() {
             Some(Type::Directory) => EntryType::Directory,
             None | Some(Type::Symlink) => EntryType::Unknown,
             Some(_) => EntryType::Other,
         };
-        (entry.file_name().to_bytes().to_vec(), kind)
-    });
-    let names: Vec<_> = named.collect();
+        names.push((entry.file_name().to_bytes().to_vec(), kind));
+    }
     let rest = (names.len() == NAMES_AT_ONCE).then_some(entries);
-    (names, rest)
+    Ok((names, rest))
+}
+
+fn listing_refusal(e: Errno) -> Refusal {
+    if matches!(e, Errno::ENOENT | Errno::ENOTDIR) { Refusal::Gone } else { refusal(e) }
 }
 
 /// The maximum number of `openat2` attempts while it returns EAGAIN.

@@ -8,6 +8,7 @@
 //! records, because only a crash of the machine can change their bytes.
 
 use super::identity::Id;
+use rmp_serde::decode::Error;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
 use std::io::{self, BufReader, ErrorKind, Write};
@@ -47,10 +48,15 @@ pub(super) fn read(dir: &Path, boot_id: &str, mut take: impl FnMut(SentTail)) ->
     if !rmp_serde::from_read::<_, String>(&mut file).is_ok_and(|written_in| written_in == boot_id) {
         return false;
     }
-    while let Ok(sent) = rmp_serde::from_read(&mut file) {
-        take(sent);
+    loop {
+        match rmp_serde::from_read(&mut file) {
+            Ok(sent) => take(sent),
+            Err(Error::InvalidMarkerRead(error) | Error::InvalidDataRead(error)) => {
+                return error.kind() == ErrorKind::UnexpectedEof;
+            }
+            Err(_) => return true,
+        }
     }
-    true
 }
 
 pub(super) fn remove(dir: &Path) -> io::Result<()> {

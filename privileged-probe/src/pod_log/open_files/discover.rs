@@ -62,6 +62,7 @@ impl OpenFiles {
     /// Forgets the files that the scan has not seen. Those that are open are still read to their end.
     fn forget_unseen(&mut self, seen: &HashSet<Inode>, sink: &dyn LogSink, now: Now) {
         self.closed.retain(|inode, _| seen.contains(inode));
+        self.failing.retain(|inode, _| seen.contains(inode) || self.open.contains_key(inode));
         self.by_key.retain(|_, inode| seen.contains(inode) || self.open.contains_key(inode));
         self.descriptions.retain(self.open.values().map(|file| (file.place, &file.path[..])));
         let is_gone = |(inode, file): &(&Inode, &TailedFile)| !seen.contains(inode) && !file.is_hung();
@@ -100,7 +101,8 @@ impl OpenFiles {
         seen
     }
 
-    /// Queues a file that is new, or closed and changed. For any other, it records the name that the scan has seen.
+    /// Queues a file that is new, or closed and changed or to be retried. For any other, it records the name that the
+    /// scan has seen.
     fn apply_found(&mut self, inode: Inode, found: FoundFile, now: Now) {
         if let Some(file) = self.open.get_mut(&inode) {
             file.gone_since = None;
@@ -115,6 +117,7 @@ impl OpenFiles {
             }
         } else if let Some(closed) = self.closed.get(&inode)
             && (closed.len, closed.modified) == (found.len, found.modified)
+            && !self.is_retry_due(inode, now)
         {
             if let Some(key) = &closed.key {
                 self.positions.seen(key, &found.path, now.wall_s());

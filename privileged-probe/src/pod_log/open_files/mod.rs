@@ -17,6 +17,7 @@
 mod deleted;
 mod discover;
 mod moved;
+mod read_errors;
 mod report;
 mod rest;
 mod resume;
@@ -33,7 +34,6 @@ use super::names::{Name, container_log};
 use super::now::Now;
 use super::positions::Positions;
 use super::safe_open::Refusal;
-use super::shares::is_hang;
 use super::sink::LogSink;
 use super::tailed::{PIECE_BYTES, TailedFile};
 use crate::parser_sandbox::Sandbox;
@@ -98,6 +98,8 @@ pub(super) struct OpenFiles {
     ending: HashSet<Inode>,
     /// Files that wait for a decompression process.
     stalled: HashSet<Inode>,
+    /// The open and closed files whose last read has failed.
+    failing: HashMap<Inode, read_errors::ReadFailure>,
     /// The directories whose files `--start-at` has yet to see. See [`skip`].
     unlisted: Vec<Name>,
     /// Files that send nothing until their new position is saved.
@@ -154,6 +156,7 @@ impl OpenFiles {
             unresolved: HashMap::new(),
             ending: HashSet::new(),
             stalled: HashSet::new(),
+            failing: HashMap::new(),
             unlisted: Vec::new(),
             unsaved: HashSet::new(),
             needs_save: false,
@@ -243,6 +246,10 @@ impl OpenFiles {
 
         let can_flush = self.open.get(&inode).is_some_and(|file| self.can_flush(file, now));
         let Some(file) = self.open.get_mut(&inode) else { return };
+        // A poll that has failed is no problem any more, unless something is left to read.
+        if file.stream.is_some() && !file.is_ready() {
+            self.failing.remove(&inode);
+        }
         if can_flush {
             file.awaits_line_end = false;
         }
@@ -263,19 +270,6 @@ impl OpenFiles {
         let truncated_at = u64::try_from(self.open[&inode].modified).ok();
         self.retire(stream.key, truncated_at);
         self.unresolved.insert(inode, RETRY_AT_ONCE);
-    }
-
-    fn unreadable(&mut self, inode: Inode, error: &io::Error, sink: &dyn LogSink, now: Now) {
-        // A file system that does not respond is retried at the next poll.
-        if is_hang(error) {
-            return;
-        }
-        let Some(file) = self.open.get(&inode) else { return };
-        let path = self.places[file.place].absolute(&file.path);
-        tracing::warn!(?path, %error, "cannot read a log file; retrying when it changes or the probe restarts");
-        *self.refused.entry(Refusal::Unreadable.name()).or_default() += 1;
-        self.note_waiting(inode, Refusal::Unreadable, now);
-        self.close_file(inode, ipc::UNREADABLE, false, sink, now);
     }
 
     /// Reports an open file as skipped until the probe can read it.

@@ -39,10 +39,11 @@ impl OpenFiles {
                         self.moved.insert(inode, file);
                     }
                 }
-                Err(error) if is_hang(&error) => {
+                // This is the only way to reach the file, so it is tried again at the next poll.
+                Err(error) if is_hang(&error) || now.mono - file.changed_at < IDLE_MS => {
                     self.moved.insert(inode, file);
                 }
-                Err(_) => drop(file),
+                Err(error) => tracing::warn!(%error, "cannot read a log file that was moved away; it is closed"),
             }
         }
     }

@@ -44,9 +44,9 @@ impl OpenFiles {
         self.refusals.retain(|(name, _), refused| {
             let Some(inode) = self.by_name.get(name) else { return true };
             let has_ended = match (refused.why, self.open.get(inode)) {
+                (Refusal::Unreadable, _) => !self.failing.contains_key(inode),
                 // These are found only after the file has been opened.
-                (Refusal::Binary | Refusal::Unreadable | Refusal::Unsaved, Some(file)) => file.stream.is_some(),
-                (Refusal::Unreadable, None) => false,
+                (Refusal::Binary | Refusal::Unsaved, Some(file)) => file.stream.is_some(),
                 (_, Some(_)) => true,
                 (_, None) => self.closed.get(inode).is_some_and(|closed| closed.key.is_some()),
             };

@@ -35,7 +35,6 @@ use crate::pod_log::names::{container_log, is_named_after};
 use crate::pod_log::now::Now;
 use crate::pod_log::positions::FilePosition;
 use crate::pod_log::safe_open::Refusal;
-use crate::pod_log::shares::is_hang;
 use crate::pod_log::sink::LogSink;
 use crate::pod_log::tailed::{CHUNK_BYTES, TailedFile};
 use crate::pod_log::watch::Writer;
@@ -148,14 +147,18 @@ impl OpenFiles {
         let before = self.unresolved.len();
         for (_, inode) in due {
             match self.resolve(inode, sink, now) {
-                Err(e) if e.kind() == ErrorKind::WouldBlock => _ = self.stalled.insert(inode),
-                Err(e) if !is_hang(&e) => self.unreadable(inode, &e, sink, now),
-                // The file is still unresolved if it has to wait, or if its file system does not respond.
-                _ => {
-                    if let Some(at) = self.unresolved.get_mut(&inode) {
-                        *at = now.mono + RETRY_MS;
-                    }
+                Err(e) if e.kind() == ErrorKind::WouldBlock => {
+                    self.stalled.insert(inode);
+                    continue;
                 }
+                Err(e) => self.unreadable(inode, &e, sink, now),
+                // A file that needs no reading has been closed.
+                Ok(()) if !self.open.contains_key(&inode) => _ = self.failing.remove(&inode),
+                Ok(()) => {}
+            }
+            // The file is still unresolved if it has to wait, or if its file system fails or does not respond.
+            if let Some(at) = self.unresolved.get_mut(&inode) {
+                *at = now.mono + RETRY_MS;
             }
         }
         self.unresolved.len() < before

@@ -158,6 +158,9 @@ impl OpenFiles {
             Some(file) => file.read(end),
             None => Ok(Chunk::Nothing),
         };
+        if chunk.is_ok() {
+            self.failing.remove(&inode);
+        }
         match chunk {
             // `Rest` is text without a newline, after which a file that is not final may continue.
             Ok(Chunk::Rest(bytes)) if end != End::Final => self.flush(inode, bytes, sink),
@@ -165,10 +168,15 @@ impl OpenFiles {
             Ok(Chunk::Hole(len)) => *self.dropped.entry("hole").or_default() += len,
             Ok(Chunk::Nothing) => {}
             Ok(Chunk::Rewritten) => self.rewritten(inode, sink, now),
-            // The next poll that succeeds schedules the file again.
+            // After a hang or an error, the next poll that succeeds schedules the file again.
             Err(e) if is_hang(&e) => return,
             Err(e) if e.kind() == ErrorKind::WouldBlock => _ = self.stalled.insert(inode),
-            Err(e) => self.unreadable(inode, &e, sink, now),
+            Err(e) => {
+                self.unreadable(inode, &e, sink, now);
+                if self.open.contains_key(&inode) {
+                    return;
+                }
+            }
         }
         // Schedule this file's next chunk, and the later files that may have waited for it.
         for member in group {

@@ -36,10 +36,11 @@ pub(super) enum Extent {
 impl OpenFiles {
     /// Records the sizes of the files of each set that is scanned for the first time and starts at the end.
     pub(super) fn note_first_sizes(&mut self, scanned: &ScanResult) {
-        let hung = scanned.refused.iter().filter(|(_, why)| *why == Refusal::Hung).map(|(dir, _)| dir);
-        let hung: Vec<&Name> = hung.collect();
-        // Forget the sizes of files that are gone. A scan with a hung directory does not show which those are.
-        if hung.is_empty() && !self.positions.first_sizes.is_empty() {
+        let failed = scanned.refused.iter().filter(|(_, why)| matches!(why, Refusal::Hung | Refusal::Other));
+        let failed: Vec<&Name> = failed.map(|(name, _)| name).collect();
+        // Forget the sizes of files that are gone. A scan in which something hangs or fails does not show which those
+        // are.
+        if failed.is_empty() && !self.positions.first_sizes.is_empty() {
             let present: HashSet<_> = scanned.files.iter().map(|found| found.location.id(b"")).collect();
             self.positions.first_sizes.retain(|id, _| present.contains(id));
         }
@@ -56,9 +57,9 @@ impl OpenFiles {
                 self.needs_save = true;
             }
         }
-        // The files on a share that hangs are old too, so its first listing is still to come.
+        // The files on a share that hangs or fails are old too, so its first listing is still to come.
         self.unlisted =
-            hung.into_iter().filter(|(index, dir)| is_within_any(&self.unlisted, *index, dir)).cloned().collect();
+            failed.into_iter().filter(|(index, dir)| is_within_any(&self.unlisted, *index, dir)).cloned().collect();
     }
 
     /// Records the sets that were never scanned before. The roots of those that start at the end become unlisted.
