@@ -19,5 +19,6 @@ pub mod http;
 mod http_text;
 pub mod oauth2;
 pub mod proxy;
+mod revocable;
 mod server_origin;
 pub mod tls;

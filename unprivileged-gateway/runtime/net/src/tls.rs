@@ -1,12 +1,14 @@
 //! TLS for listeners, with certificates that can be renewed at run time.
 //!
 //! New files are used only if they are valid; otherwise the old ones stay and the error is logged. The whole server
-//! configuration is swapped at once, so certificate, key and client CAs always belong together. Limitation: open
-//! connections keep their configuration until they reach their maximum age.
+//! configuration is swapped at once, so certificate, key and client CAs always belong together. An open
+//! connection keeps its configuration, but is closed if a new `client_ca_file` refuses its client.
 
 pub use crate::certificate::TlsError;
+pub use crate::revocable::Revocable;
 
 use crate::certificate::{self, Pem, Trust};
+use crate::revocable::Verifier;
 use arc_swap::ArcSwap;
 use config::FileVersion;
 use config::ServerTls;
@@ -21,6 +23,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
@@ -40,7 +43,14 @@ pub struct Server {
     files: ServerTls,
     alpn: Vec<Vec<u8>>,
     current: ArcSwap<ServerConfig>,
-    seen: Mutex<Vec<Option<FileVersion>>>,
+    verifier: watch::Sender<Verifier>,
+    seen: Mutex<SeenFiles>,
+}
+
+/// The files as they were last read.
+struct SeenFiles {
+    versions: Vec<Option<FileVersion>>,
+    are_in_use: bool,
 }
 
 #[derive(Debug)]
@@ -54,12 +64,13 @@ pub enum ReloadOutcome {
 impl Server {
     pub fn load(files: &ServerTls, alpn: &[&[u8]]) -> Result<Arc<Server>, TlsError> {
         let alpn: Vec<Vec<u8>> = alpn.iter().map(|name| name.to_vec()).collect();
-        let seen = file_versions(files);
-        let config = read(files, &alpn)?;
+        let seen = SeenFiles { versions: file_versions(files), are_in_use: true };
+        let (config, verifier) = read(files, &alpn)?;
         Ok(Arc::new(Server {
             files: files.clone(),
             alpn,
             current: ArcSwap::from_pointee(config),
+            verifier: watch::Sender::new(verifier),
             seen: Mutex::new(seen),
         }))
     }
@@ -70,28 +81,43 @@ impl Server {
     }
 
     /// Runs the handshake. The caller must apply a timeout.
-    pub fn accept<S>(&self, socket: S) -> impl Future<Output = io::Result<TlsStream<S>>> + Send + use<S>
+    pub fn accept<S>(&self, socket: S) -> impl Future<Output = io::Result<TlsStream<Revocable<S>>>> + Send + use<S>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send,
     {
-        TlsAcceptor::from(self.current()).accept(socket)
+        // Subscribing comes first, so that no revocation during the handshake is missed.
+        let verifiers = self.verifier.subscribe();
+        let handshake = TlsAcceptor::from(self.current()).accept(Revocable::new(socket));
+        async move {
+            let mut stream = handshake.await?;
+            let (socket, session) = stream.get_mut();
+            if let Some(chain) = session.peer_certificates() {
+                socket.watch(chain.to_vec(), verifiers);
+            }
+            Ok(stream)
+        }
     }
 
-    /// Reloads the files if they have changed.
+    /// Reloads the files if they have changed, or could not be used. A failure is returned once for each change.
     pub fn check(&self) -> ReloadOutcome {
         let mut seen = self.seen.lock();
         // The versions are taken before reading, so that a change in between is seen the next time.
-        let now = file_versions(&self.files);
-        if *seen == now {
+        let versions = file_versions(&self.files);
+        let have_changed = seen.versions != versions;
+        if !have_changed && seen.are_in_use {
             return ReloadOutcome::Unchanged;
         }
-        *seen = now;
-        match read(&self.files, &self.alpn) {
-            Ok(config) => {
+
+        let result = read(&self.files, &self.alpn);
+        *seen = SeenFiles { versions, are_in_use: result.is_ok() };
+        match result {
+            Ok((config, verifier)) => {
                 self.current.store(Arc::new(config));
+                self.verifier.send_replace(verifier);
                 ReloadOutcome::Renewed
             }
-            Err(error) => ReloadOutcome::Kept(error),
+            Err(error) if have_changed => ReloadOutcome::Kept(error),
+            Err(_) => ReloadOutcome::Unchanged,
         }
     }
 
@@ -116,13 +142,14 @@ fn file_versions(files: &ServerTls) -> Vec<Option<FileVersion>> {
     paths.into_iter().flatten().map(|path| FileVersion::of(path)).collect()
 }
 
-fn read(files: &ServerTls, alpn: &[Vec<u8>]) -> Result<ServerConfig, TlsError> {
+fn read(files: &ServerTls, alpn: &[Vec<u8>]) -> Result<(ServerConfig, Verifier), TlsError> {
     let own = SingleCertAndKey::from(identity(files)?);
     let builder = ServerConfig::builder_with_provider(certificate::provider()).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| TlsError::pair(files, error))?;
-    let builder = match &files.client_ca_file {
+    let verifier = files.client_ca_file.as_deref().map(client_verifier).transpose()?;
+    let builder = match &verifier {
         None => builder.with_no_client_auth(),
-        Some(path) => builder.with_client_cert_verifier(client_verifier(path)?),
+        Some(verifier) => builder.with_client_cert_verifier(verifier.clone()),
     };
     let mut config = builder.with_cert_resolver(Arc::new(own));
     config.alpn_protocols = alpn.to_vec();
@@ -130,7 +157,7 @@ fn read(files: &ServerTls, alpn: &[Vec<u8>]) -> Result<ServerConfig, TlsError> {
         // Senders of syslog never read. Closing a socket with unread tickets would discard their unsent messages.
         config.send_tls13_tickets = 0;
     }
-    Ok(config)
+    Ok((config, verifier))
 }
 
 /// Returns the verifier for a `client_ca_file`, which may also hold lists of revoked certificates.

@@ -148,6 +148,10 @@ impl TargetFile {
                 self.problem = None;
             }
             Err(error) => {
+                // After an error of the disk, the same version may be readable at the next poll.
+                if error.raw_os_error().is_some() {
+                    self.version = None;
+                }
                 let text = if error.kind() == ErrorKind::NotFound {
                     self.found.clear();
                     format!("{} does not exist, so it has no targets", path.display())

@@ -21,8 +21,10 @@ pub(crate) use signature::{KEY_MISMATCH, certified_key};
 pub(crate) use trust::{Trust, system_roots};
 
 use openssl::asn1::{Asn1Time, Asn1TimeRef};
+use openssl::pkey::PKey;
 use openssl::x509::X509;
 use rustls::crypto::CryptoProvider;
+use std::path::Path;
 use std::sync::Arc;
 
 /// Returns the provider for rustls. It is always passed explicitly, so that no crate chooses another one.
@@ -33,6 +35,17 @@ pub fn provider() -> Arc<CryptoProvider> {
 /// Returns the time at which a certificate expires, in Unix seconds.
 pub fn expiry(der: &[u8]) -> Option<i64> {
     unix_seconds(X509::from_der(der).ok()?.not_after())
+}
+
+/// Fails if a certificate or its key is unreadable, or if the two do not belong together.
+pub fn check_pair(cert_file: &Path, key_file: &Path) -> Result<(), TlsError> {
+    let chain = Pem::File(cert_file.to_owned()).certificates()?;
+    let key = PKey::private_key_from_der(Pem::File(key_file.to_owned()).private_key()?.secret_der());
+    let public_key = chain.first().and_then(|der| X509::from_der(der).ok()?.public_key().ok());
+    match (public_key, key) {
+        (Some(public_key), Ok(key)) if public_key.public_eq(&key) => Ok(()),
+        _ => Err(TlsError::Pair { cert: cert_file.to_owned(), key: key_file.to_owned(), why: KEY_MISMATCH.to_owned() }),
+    }
 }
 
 /// Returns the DNS and URI names of a certificate.

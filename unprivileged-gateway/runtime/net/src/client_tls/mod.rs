@@ -68,6 +68,8 @@ struct ReloadingSettings {
 struct CurrentCertificates {
     loaded: Loaded,
     files: [Option<FileVersion>; 3],
+    /// Files that could not be used are read again even if they have not changed, because the disk may have failed.
+    are_files_in_use: bool,
     checked_at: Instant,
 }
 
@@ -84,7 +86,12 @@ type Verdict = Arc<OnceLock<Result<(), String>>>;
 impl TlsClient {
     pub fn new(settings: TlsSettings) -> Result<TlsClient, ClientTlsError> {
         let files = settings.file_versions();
-        let state = CurrentCertificates { loaded: Loaded::read(&settings, 0)?, files, checked_at: Instant::now() };
+        let state = CurrentCertificates {
+            loaded: Loaded::read(&settings, 0)?,
+            files,
+            are_files_in_use: true,
+            checked_at: Instant::now(),
+        };
         Ok(TlsClient(Arc::new(ReloadingSettings { settings, state: Mutex::new(state) })))
     }
 
@@ -122,13 +129,17 @@ impl TlsClient {
             state.checked_at = Instant::now();
             // The versions are taken before reading, so that a change in between is seen the next time.
             let files = settings.file_versions();
-            if files != state.files {
+            let have_changed = files != state.files;
+            if have_changed || !state.are_files_in_use {
+                let result = Loaded::read(settings, state.loaded.generation + 1);
                 state.files = files;
-                match Loaded::read(settings, state.loaded.generation + 1) {
+                state.are_files_in_use = result.is_ok();
+                match result {
                     Ok(loaded) => state.loaded = loaded,
-                    Err(error) => {
+                    Err(error) if have_changed => {
                         tracing::error!(%error, "failed to reload the TLS files; keeping the previous ones")
                     }
+                    Err(_) => {}
                 }
             }
         }

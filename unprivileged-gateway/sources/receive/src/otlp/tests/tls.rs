@@ -94,6 +94,44 @@ async fn without_the_right_client_certificate_a_client_is_refused() -> Outcome {
 }
 
 #[tokio::test]
+async fn an_open_connection_is_closed_when_its_client_is_no_longer_accepted() -> Outcome {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    let directory = tempfile::tempdir()?;
+    let [staying, leaving] = [new_ca(), new_ca()];
+    let mut files = write_pair(directory.path(), &leaf(&staying, &["localhost"]));
+    let ca_file = files.client_ca_file.insert(directory.path().join("clients.pem")).clone();
+    std::fs::write(&ca_file, staying.pem() + &leaving.pem())?;
+    let server = Server::load(&files, &[])?;
+
+    let mut connections = Vec::new();
+    for ca in [&staying, &leaving] {
+        let (certificate, key) = leaf(ca, &["sender"]);
+        let mut roots = rustls::RootCertStore::empty();
+        roots.add(staying.der().clone())?;
+        let builder = rustls::ClientConfig::builder_with_provider(net::certificate::provider());
+        let config =
+            builder.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_client_auth_cert(
+                vec![CertificateDer::from_pem_slice(certificate.as_bytes())?],
+                PrivateKeyDer::from_pem_slice(key.as_bytes())?,
+            )?;
+        let (near, far) = tokio::io::duplex(64 << 10);
+        let connecting = tokio_rustls::TlsConnector::from(Arc::new(config)).connect("localhost".try_into()?, near);
+        let (client, mut served) = tokio::try_join!(connecting, server.accept(far))?;
+        connections.push((client, tokio::spawn(async move { served.read_u8().await.ok() })));
+    }
+
+    std::fs::write(&ca_file, staying.pem())?;
+    assert!(matches!(server.check(), ReloadOutcome::Renewed));
+    let mut read = Vec::new();
+    for (mut client, served) in connections {
+        let _ = client.write_u8(7).await;
+        read.push(served.await?);
+    }
+    assert_eq!(read, [Some(7), None]);
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_renewed_pair_is_served_and_a_broken_one_is_not() -> Outcome {
     let directory = tempfile::tempdir()?;
     let old = new_ca();
