@@ -103,10 +103,7 @@ pub fn main(before_serving: fn()) -> ExitCode {
             Ok(loaded) => exit_code(commands::log_level::run(&loaded.config, &level, &mut stdout(), &mut stderr())),
             Err(code) => code,
         },
-        Invocation::Support { request, output } => match locate(&request) {
-            Ok(loaded) => exit_code(commands::support::run(&loaded, output.as_deref(), &mut stdout(), &mut stderr())),
-            Err(code) => code,
-        },
+        Invocation::Support { request, output } => support(&request, output.as_deref()),
         Invocation::Query { request, query } => match locate(&request) {
             Ok(loaded) => exit_code(commands::query::run(&loaded.config, &query, &mut io::stdout(), &mut stderr())),
             Err(code) => code,
@@ -148,6 +145,18 @@ fn exit_code(result: io::Result<Exit>) -> ExitCode {
             Exit::Failed.into()
         }
     }
+}
+
+/// An archive is most needed when something is broken, and that may be the configuration.
+fn support(request: &Request, output: Option<&std::path::Path>) -> ExitCode {
+    let (loaded, errors) = match locate::despite_errors(request) {
+        Some((loaded, errors)) => (loaded, Some(errors)),
+        None => match locate(request) {
+            Ok(loaded) => (loaded, None),
+            Err(code) => return code,
+        },
+    };
+    exit_code(commands::support::run(&loaded, errors.as_ref(), output, &mut stdout(), &mut stderr()))
 }
 
 /// Returns the configuration of the gateway that a command should query.

@@ -101,7 +101,7 @@ pub use ipc::no_break_space;
 pub use kubernetes::{AnnotatedPods, Api, Collectors, Kubernetes, Monitors, is_namespace};
 pub use kubernetes_job::{AttachMetadata, KubernetesJob, Role, RoleObjects, RoleSelector};
 pub use label_selector::LabelSelector;
-pub use load::{Loaded, Override, OverrideValue, Request, load, load_with_texts};
+pub use load::{Loaded, Override, OverrideValue, Request, load, load_sections, load_with_texts};
 pub use local_sources::{LogFiles, Logs, PROBE_SOCKET, Pods, Probe, Scrape};
 pub use loki_receiver::{LOKI_PORT, LokiReceiver};
 pub use mask::secret_like;

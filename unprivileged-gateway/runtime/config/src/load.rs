@@ -103,13 +103,7 @@ pub fn load_with_texts(
     texts: &[(String, String)],
     environment: &dyn Environment,
 ) -> Result<Loaded, Findings> {
-    let mut load = Loader {
-        sources: Sources::default(),
-        size: SizeLimit::default(),
-        findings: request.notices.clone(),
-        environment,
-        partial: false,
-    };
+    let mut load = Loader::new(request, environment);
     let mut trees = Vec::new();
     if request.files.is_empty() && texts.is_empty() {
         for text in load.built_in() {
@@ -126,17 +120,27 @@ pub fn load_with_texts(
     trees.extend(texts.iter().filter_map(|(name, text)| load.text(Source::new(Layer::File, name.clone(), text), text)));
     load.check_replaced_stages(&trees);
     trees.extend(request.overrides.iter().filter_map(|given| load.parse_override(given)));
-    load.findings.extend(misread::check_nulls(&trees));
-    let start = Place { source: usize::MAX, line: 1, column: 0, end_line: 1, end_column: 0 };
-    let empty = Node { place: start, value: Value::Map(Vec::new()) };
-    trees.insert(0, empty.clone());
-    let mut tree = yaml_tree::merge(trees).unwrap_or(empty);
-    tree.prune();
-    load.findings.extend(misread::check_values(&tree));
-    load.findings.retain(|finding| !is_about_used_variable(finding, &load.sources));
-    load.check_zone();
-    load.fill_defaults(&mut tree);
-    load.validate(tree)
+    load.merge_and_validate(trees)
+}
+
+/// Loads only some top-level sections of the files, whatever errors the others have. The rest is the built-in
+/// configuration. This is enough to reach a gateway that still runs with an earlier version of the files.
+pub fn load_sections(request: &Request, sections: &[&str], environment: &dyn Environment) -> Result<Loaded, Findings> {
+    let mut load = Loader::new(request, environment);
+    let mut trees = Vec::from_iter(load.text(Source::new(Layer::Default, "built-in", BUILT_IN), BUILT_IN));
+    for path in request.files.iter().flat_map(|path| load.yaml_files(path)).collect::<Vec<_>>() {
+        trees.extend(load.file(&path).or_else(|| load.sections_of_invalid_file(&path, sections)));
+    }
+    trees.extend(request.overrides.iter().filter_map(|given| load.parse_override(given)));
+
+    for tree in trees.iter_mut().skip(1) {
+        if let Value::Map(entries) = &mut tree.value {
+            entries.retain(|entry| sections.contains(&entry.key.as_str()));
+        }
+    }
+    load.findings.clear();
+    load.partial = false;
+    load.merge_and_validate(trees)
 }
 
 struct Loader<'a> {
@@ -148,7 +152,41 @@ struct Loader<'a> {
     partial: bool,
 }
 
-impl Loader<'_> {
+impl<'a> Loader<'a> {
+    fn new(request: &Request, environment: &'a dyn Environment) -> Loader<'a> {
+        let findings = request.notices.clone();
+        Loader { sources: Sources::default(), size: SizeLimit::default(), findings, environment, partial: false }
+    }
+
+    fn merge_and_validate(mut self, mut trees: Vec<Node>) -> Result<Loaded, Findings> {
+        self.findings.extend(misread::check_nulls(&trees));
+        let start = Place { source: usize::MAX, line: 1, column: 0, end_line: 1, end_column: 0 };
+        let empty = Node { place: start, value: Value::Map(Vec::new()) };
+        trees.insert(0, empty.clone());
+        let mut tree = yaml_tree::merge(trees).unwrap_or(empty);
+        tree.prune();
+        self.findings.extend(misread::check_values(&tree));
+        self.findings.retain(|finding| !is_about_used_variable(finding, &self.sources));
+        self.check_zone();
+        self.fill_defaults(&mut tree);
+        self.validate(tree)
+    }
+
+    /// Parses the lines of some sections of a file that is not valid YAML as a whole. A section reaches from its key to
+    /// the next line that is not indented.
+    fn sections_of_invalid_file(&mut self, path: &Path, sections: &[&str]) -> Option<Node> {
+        let mut text = String::new();
+        let mut is_wanted = false;
+        for line in crate::text_file::read_without_deadline(path, FILE_BYTES_MAX).ok()?.lines() {
+            if line.starts_with(|first: char| !first.is_whitespace() && first != '#') {
+                is_wanted = line.split_once(':').is_some_and(|(key, _)| sections.contains(&key));
+            }
+            text += if is_wanted { line } else { "" };
+            text += "\n";
+        }
+        self.text(Source::new(Layer::File, path.display().to_string(), &text), &text)
+    }
+
     /// Returns the parts of the built-in configuration that apply to this machine.
     fn built_in(&self) -> Vec<&'static str> {
         let probe = self.variable(SOCKET_VARIABLE).is_some() || self.environment.exists(Path::new(PROBE_SOCKET));

@@ -59,6 +59,35 @@ pub fn installed(request: &Request) -> Option<Result<Loaded, Findings>> {
     candidates(request).into_iter().take(2).min_by_key(rank)
 }
 
+/// Returns the errors of a configuration that cannot be loaded, with those of its settings that lead to the gateway.
+/// Returns `None` if the configuration is valid.
+pub fn despite_errors(request: &Request) -> Option<(Loaded, Findings)> {
+    let load_access = |request: &Request, environment: &dyn Environment| {
+        let attempts = [&["http", "storage"][..], &["http"], &["storage"], &[]];
+        attempts.into_iter().find_map(|sections| config::load_sections(request, sections, environment).ok())
+    };
+
+    match installed(request) {
+        Some(Ok(_)) => return None,
+        Some(Err(findings)) => {
+            let with_file =
+                Request { files: Vec::from_iter(installed_file().map(Path::to_owned)), ..Request::default() };
+            // Without -c, the user may mean a gateway of their own.
+            let service = load_access(&with_file, &ServiceEnvironment);
+            if let Some(service) = service.filter(|service| is_running(service) || has_storage(service)) {
+                return Some((service, findings));
+            }
+        }
+        None => {}
+    }
+    let findings = config::load(request, &SystemEnvironment).err()?;
+    Some((load_access(request, &SystemEnvironment)?, findings))
+}
+
+fn installed_file() -> Option<&'static Path> {
+    CONFIGURATIONS.iter().map(Path::new).find(|path| path.exists())
+}
+
 /// A directory that this user cannot enter counts too, so that the command reports the missing permission.
 fn has_storage(loaded: &Loaded) -> bool {
     loaded.config.storage.path.join("identity").try_exists().unwrap_or(true)
@@ -66,7 +95,7 @@ fn has_storage(loaded: &Loaded) -> bool {
 
 /// Loads the configurations that the system-wide gateway may have, or none if `request` is about another gateway.
 fn candidates(request: &Request) -> Vec<Result<Loaded, Findings>> {
-    let installed = CONFIGURATIONS.iter().map(Path::new).find(|path| path.exists());
+    let installed = installed_file();
     let is_installed = |file: &PathBuf| installed.is_some_and(|it| it.canonicalize().ok() == file.canonicalize().ok());
     if !request.overrides.is_empty() || !request.files.iter().all(is_installed) {
         return Vec::new();

@@ -7,7 +7,7 @@ use crate::cli::Exit;
 use crate::commands::client::{Client, ClientError};
 use crate::commands::problems;
 use api::{ProblemsResponse, ProcessLogResponse};
-use config::{Loaded, SecretMask};
+use config::{Findings, Loaded, SecretMask};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde::Deserialize;
@@ -36,6 +36,9 @@ const ENDPOINTS: [(&str, &str, &str); 10] = [
     ("log.txt", "/api/v1/log", "the latest lines of the process log"),
 ];
 
+const ACTIVE_CONFIGURATION: (&str, &str, &str) =
+    ("config-active.json", "/api/v1/config", "the configuration with which the gateway runs, with secrets masked");
+
 struct ArchiveEntry {
     name: &'static str,
     about: &'static str,
@@ -43,23 +46,28 @@ struct ArchiveEntry {
 }
 
 /// Writes the archive and lists its contents, to `err` if the archive goes to standard output. Without a running
-/// gateway, the archive holds only the configuration and the exit code is 69.
-pub fn run(loaded: &Loaded, output: Option<&Path>, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
+/// gateway, the archive holds only the configuration and the exit code is 69. If the configuration has `errors`,
+/// `loaded` has only its settings for reaching the gateway.
+pub fn run(
+    loaded: &Loaded,
+    errors: Option<&Findings>,
+    output: Option<&Path>,
+    out: &mut dyn Write,
+    err: &mut dyn Write,
+) -> io::Result<Exit> {
     let client = Client::new(&loaded.config);
     let send_request = |path: &str| {
         client.as_ref().map_err(ClientError::to_string)?.get_text(path, TIMEOUT).map_err(|e| e.to_string())
     };
-    let mut documents = vec![
-        ArchiveEntry { name: "about.txt", about: "version and system information", text: about() },
-        ArchiveEntry { name: "config.yaml", about: "the configuration, with secrets masked", text: loaded.yaml() },
-        ArchiveEntry { name: "config-origin.txt", about: "where each value comes from", text: loaded.explained_text() },
-    ];
+    let mut documents =
+        vec![ArchiveEntry { name: "about.txt", about: "version and system information", text: about() }];
+    documents.extend(configuration(loaded, errors));
     let secrets = secrets(loaded);
     for document in &mut documents {
         document.text = secrets.apply(&document.text);
     }
     let mut first_error = None;
-    for (name, path, about) in ENDPOINTS {
+    for (name, path, about) in errors.map(|_| ACTIVE_CONFIGURATION).into_iter().chain(ENDPOINTS) {
         let text = match send_request(path) {
             Ok(text) => readable(name, &text, &secrets),
             Err(why) => {
@@ -96,6 +104,9 @@ pub fn run(loaded: &Loaded, output: Option<&Path>, out: &mut dyn Write, err: &mu
         "Configured secrets are masked, but names of hosts, pods and files are not. Review the archive before sharing \
          it."
     )?;
+    if errors.is_some() {
+        writeln!(err, "warning: the configuration has errors, so only the secrets that the gateway knows are masked")?;
+    }
     match first_error {
         None => Ok(Exit::Success),
         Some(why) => {
@@ -103,6 +114,18 @@ pub fn run(loaded: &Loaded, output: Option<&Path>, out: &mut dyn Write, err: &mu
             Ok(Exit::Unavailable)
         }
     }
+}
+
+/// A file with errors is left out, because its secrets cannot be told from its other text.
+fn configuration(loaded: &Loaded, errors: Option<&Findings>) -> Vec<ArchiveEntry> {
+    if let Some(errors) = errors {
+        let about = "why the configuration cannot be loaded";
+        return vec![ArchiveEntry { name: "config-errors.txt", about, text: errors.render() }];
+    }
+    vec![
+        ArchiveEntry { name: "config.yaml", about: "the configuration, with secrets masked", text: loaded.yaml() },
+        ArchiveEntry { name: "config-origin.txt", about: "where each value comes from", text: loaded.explained_text() },
+    ]
 }
 
 /// Masks the secrets in a response, indents JSON, and turns the process log and the problems into text.
