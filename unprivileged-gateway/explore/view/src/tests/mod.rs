@@ -188,6 +188,19 @@ fn a_facet_ignores_its_own_filter_and_the_histogram_counts_matches() {
 }
 
 #[test]
+fn the_histogram_has_the_lines_from_before_and_after_their_arrival() {
+    for distance in [10 * SECOND, 40 * 86_400 * SECOND] {
+        let view = view();
+        let lines = [T0 - distance, T0, T0 + distance].map(|at| record(at, 9, "line"));
+        view.logs(&intake_meta(T0), &request(&[], lines.into()));
+        let histogram = query(&view, LogFilter::default()).histogram;
+        let counts = &histogram.levels["info"];
+        let column = |at: u64| counts[((at / 1_000_000 - histogram.t0_ms) / histogram.step_ms) as usize];
+        assert_eq!([T0 - distance, T0, T0 + distance].map(column), [1; 3]);
+    }
+}
+
+#[test]
 fn pages_by_id_give_every_line_once_even_while_lines_arrive() {
     let view = view();
     let many = |from: u64, to: u64| (from..to).map(|i| record(T0, 9, &i.to_string())).collect::<Vec<_>>();

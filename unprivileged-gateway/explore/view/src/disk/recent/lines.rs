@@ -105,10 +105,11 @@ impl View {
             total: 0,
             matched: 0,
             facets: LogFacets::default(),
-            histogram: empty_histogram(filter, frames.covers),
+            histogram: LogHistogram::default(),
             lines: Vec::new(),
         };
 
+        let mut by_second = LinesBySecond::default();
         // Each facet ignores its own filter, so those two filters are applied here.
         let without_facets = LogFilter { levels: Vec::new(), services: Vec::new(), ..filter.clone() };
         frames.walk(lines(without_facets), Scope::TimeRange, &mut Vec::new(), &mut |line| {
@@ -129,13 +130,14 @@ impl View {
 
             if has_level && has_service {
                 response.matched += 1;
-                add_to_histogram(&mut response.histogram, level, line.head.at);
+                by_second.add(level, line.head.at);
                 if before.is_none_or(|before| line.id < before) {
                     newest.offer(&line);
                 }
             }
         });
 
+        response.histogram = by_second.histogram(filter, frames.covers);
         LogsResponse { lines: newest.decode(RESPONSE_BYTES_MAX), covers: frames.covers(), ..response }
     }
 
@@ -231,29 +233,44 @@ fn count(facet: &mut BTreeMap<String, u64>, value: &str) {
     }
 }
 
-/// Returns an empty histogram over the requested time range, which defaults to the range of the view.
-fn empty_histogram(filter: &LogFilter, covers: CoveredRange) -> LogHistogram {
-    if covers.to_ms == 0 {
-        return LogHistogram { step_ms: 1000, ..LogHistogram::default() };
+/// The numbers of matching lines by their level and by the start of their second, in milliseconds.
+#[derive(Default)]
+struct LinesBySecond(BTreeMap<String, BTreeMap<u64, u64>>);
+
+impl LinesBySecond {
+    fn add(&mut self, level: &str, at_ns: u64) {
+        let seconds = match self.0.get_mut(level) {
+            Some(seconds) => seconds,
+            None => self.0.entry(level.to_owned()).or_default(),
+        };
+        *seconds.entry(at_ns / 1_000_000_000 * 1000).or_default() += 1;
     }
 
-    let from = filter.from_ms.unwrap_or(covers.from_ms).max(covers.from_ms.saturating_sub(DAY_MS));
-    let to = filter.to_ms.unwrap_or(covers.to_ms).min(covers.to_ms.saturating_add(DAY_MS)).max(from);
-    let step_ms = STEPS_MS.into_iter().find(|step| (to - from) / step < COLUMNS).unwrap_or(STEPS_MS[8]);
-    LogHistogram { t0_ms: from / step_ms * step_ms, step_ms, levels: BTreeMap::new() }
-}
+    /// The range is the requested one, or else that of the view. The view goes by the time of arrival, so the range is
+    /// extended to the lines whose own times are outside it.
+    fn histogram(self, filter: &LogFilter, covers: CoveredRange) -> LogHistogram {
+        if covers.to_ms == 0 {
+            return LogHistogram { step_ms: 1000, ..LogHistogram::default() };
+        }
 
-fn add_to_histogram(histogram: &mut LogHistogram, level: &str, at: u64) {
-    let Some(since) = (at / 1_000_000).checked_sub(histogram.t0_ms) else { return };
-    let column = since / histogram.step_ms.max(1);
-    if column > COLUMNS {
-        return;
-    }
+        let mut from = filter.from_ms.unwrap_or(covers.from_ms).max(covers.from_ms.saturating_sub(DAY_MS));
+        let mut to = filter.to_ms.unwrap_or(covers.to_ms).min(covers.to_ms.saturating_add(DAY_MS)).max(from);
+        for at_ms in self.0.values().flat_map(BTreeMap::keys) {
+            from = from.min(*at_ms);
+            to = to.max(*at_ms);
+        }
+        let [.., longest_step] = STEPS_MS;
+        let usual_step = STEPS_MS.into_iter().find(|step| (to - from) / step < COLUMNS);
+        let step_ms = usual_step.unwrap_or(((to - from) / COLUMNS + 1).next_multiple_of(longest_step));
 
-    if !histogram.levels.contains_key(level) {
-        histogram.levels.insert(level.to_owned(), vec![0; COLUMNS as usize + 1]);
-    }
-    if let Some(counts) = histogram.levels.get_mut(level) {
-        counts[column as usize] += 1;
+        let mut histogram = LogHistogram { t0_ms: from / step_ms * step_ms, step_ms, levels: BTreeMap::new() };
+        for (level, seconds) in self.0 {
+            let mut counts = vec![0; COLUMNS as usize + 1];
+            for (at_ms, lines) in seconds {
+                counts[((at_ms - histogram.t0_ms) / step_ms) as usize] += lines;
+            }
+            histogram.levels.insert(level, counts);
+        }
+        histogram
     }
 }
