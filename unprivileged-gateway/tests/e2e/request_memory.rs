@@ -143,3 +143,36 @@ async fn a_configuration_is_limited_after_its_expansion() {
         assert_small(&gateway, expected);
     }
 }
+
+/// Each of these would repeat a long or wide part for every record, or compare every attribute with every other.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn odd_requests_are_refused_or_delivered_in_512_mib() {
+    let _guard = shared().await;
+    let sink = e2e::load::sink().await;
+    let setup = Setup { extra: "local_view: {}\n".into(), ..Setup::default() }.loki("logs", sink.loki, "");
+    let capped = [vec!["prlimit".to_owned(), format!("--data={}", 512 << 20)], setup.command()].concat();
+    let mut gateway = setup.spawn(&capped);
+    gateway.wait_ready(TIMEOUT);
+    let post = |signal: &str, body: &[u8]| {
+        let headers = [("Content-Type", "application/x-protobuf")];
+        http::request(setup.otlp_http, "POST", &format!("/v1/{signal}"), &headers, body).expect(signal)
+    };
+    let long_name = field(1, &[field(1, b"service.name"), field(2, &field(1, &[b's'; 16_000]))].concat());
+    let line = field(2, &field(5, &field(1, b"line")));
+
+    let points = field(2, &[field(1, b"m"), field(5, &field(1, &[]).repeat(100_000))].concat());
+    for (signal, records) in [("metrics", points), ("logs", line.repeat(100_000))] {
+        let response = post(signal, &request(&long_name, &records));
+        assert!(response.status == 413 && response.text().contains("512 MiB"), "{signal}: {}", response.text());
+    }
+
+    assert_eq!(post("logs", &request(&[], &field(2, &attributes(6, 500_000, 1)))).status, 200);
+    // Loki would refuse this name as a label, so the lines are quarantined, without a copy of it for each.
+    assert_eq!(post("logs", &request(&long_name, &line.repeat(30_000))).status, 200);
+    eventually("all records have an outcome", TIMEOUT, || {
+        let loki = gateway.destination("loki", "logs");
+        (loki.sent, loki.quarantined) == (1, 30_000)
+    });
+    assert!(setup.metric("bulkhead_wal_bytes", "quarantine").is_some_and(|bytes| bytes < 4e6));
+}

@@ -1,4 +1,5 @@
-//! Limits the number of records in a request or a frame, and the number of values in a record.
+//! Limits the number of records in a request or a frame, the number of values in a record, and how much a request grows
+//! when each record is given its resource.
 //!
 //! Readers need some memory for each record, however small it is. With this limit that memory is proportional to the
 //! size of the data. Real records never reach the limit, because a time and one character take [`RECORD_BYTES_MIN`].
@@ -20,6 +21,52 @@ const SMALL_BYTES: usize = RECORDS_MAX * MESSAGE_BYTES_MIN;
 
 pub const TOO_MANY_RECORDS: &str = "there are more than 1048576 records of less than 16 bytes on average, or as many \
     values in one record; send fewer at a time";
+
+/// A request may have this size with its shared parts repeated, or this multiple of its own size.
+const EXPANDED_BYTES_MAX: usize = 512 << 20;
+const EXPANSION_MAX: usize = 64;
+
+pub const EXPANDS_TOO_MUCH: &str = "the resources, scopes and metric names, repeated for each of their records, exceed \
+    512 MiB and 64 times the size of the request; shorten them, or send fewer records at a time";
+
+/// Whether logs or metrics exceed the limit of expansion. Loki and remote write repeat for each record what OTLP states
+/// once, so without it a few megabytes could become many gigabytes.
+pub fn expands_too_much(kind: RequestKind, request: &[u8]) -> bool {
+    // The worst case is one half shared, and the other half empty records.
+    let worst_case = (request.len() / 2).saturating_mul(request.len() / 2 / MESSAGE_BYTES_MIN);
+    if kind == RequestKind::Traces || worst_case <= EXPANDED_BYTES_MAX {
+        return false;
+    }
+    let path: &[&[u32]] = if kind == RequestKind::Metrics { &POINTS } else { &LOGS_OR_SPANS };
+    expansion(request, path).repeated_bytes > EXPANDED_BYTES_MAX.max(request.len().saturating_mul(EXPANSION_MAX))
+}
+
+#[derive(Default)]
+struct Expansion {
+    records: usize,
+    repeated_bytes: usize,
+}
+
+/// Measures a message that encloses records. `path` has the numbers of the fields that lead to them.
+fn expansion(message: &[u8], path: &[&[u32]]) -> Expansion {
+    let [numbers, below @ ..] = path else { return Expansion { records: 1, repeated_bytes: 0 } };
+    let mut total = Expansion::default();
+    let mut shared_bytes = 0;
+    for field in Fields(message).readable() {
+        match field {
+            (number, Value::Bytes(inner)) if numbers.contains(&number) => {
+                let Expansion { records, repeated_bytes } = expansion(inner, below);
+                total.records += records;
+                total.repeated_bytes = total.repeated_bytes.saturating_add(repeated_bytes);
+            }
+            (_, Value::Bytes(shared)) => shared_bytes += shared.len(),
+            _ => {}
+        }
+    }
+    // A scope without records is combined with its resource too.
+    let records = total.records.max(1);
+    Expansion { records, repeated_bytes: total.repeated_bytes.saturating_add(shared_bytes.saturating_mul(records)) }
+}
 
 fn records_max(data: &[u8]) -> usize {
     RECORDS_MAX.max(data.len() / RECORD_BYTES_MIN)
@@ -116,6 +163,23 @@ mod tests {
         }
         put_bytes(&mut field, path[0], &nested(&path[1..], bytes, count));
         field
+    }
+
+    #[test]
+    fn only_a_large_shared_part_with_many_records_expands_too_much() {
+        // The first field of a resource group is its resource, and `path` leads from there to the records.
+        let request = |resource_bytes: usize, path: &[u32], records: usize| {
+            let mut request = Vec::new();
+            put_bytes(&mut request, 1, &[nested(&[1], resource_bytes + 2, 1), nested(path, 20, records)].concat());
+            request
+        };
+        for (kind, path) in [(RequestKind::Logs, &[2, 2][..]), (RequestKind::Metrics, &[2, 2, 5, 1])] {
+            assert!(!expands_too_much(kind, &request(16 << 10, path, 32 << 10)), "{kind:?}");
+            assert!(expands_too_much(kind, &request(16 << 10, path, (32 << 10) + 1)), "{kind:?}");
+            assert!(!expands_too_much(kind, &request(1 << 10, path, 1_000_000)), "{kind:?}");
+        }
+        assert!(expands_too_much(RequestKind::Logs, &request(1 << 20, &[2], 1_000)), "scopes without records");
+        assert!(!expands_too_much(RequestKind::Traces, &request(16 << 10, &[2, 2], 100_000)));
     }
 
     #[test]

@@ -189,8 +189,7 @@ impl MetadataNames<'_> {
     }
 
     fn contains(&self, hash: u64) -> bool {
-        let levels = [&self.shared.resource.names.hashes, &self.shared.scope.names.hashes, &*self.own];
-        levels.into_iter().any(|hashes| hashes.contains(&hash))
+        self.shared.resource.names.contains(hash) || self.shared.scope.names.contains(hash) || self.own.contains(&hash)
     }
 }
 

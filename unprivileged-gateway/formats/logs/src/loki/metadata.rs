@@ -10,7 +10,7 @@ use model::metadata_names::{clean, metadata_name};
 use model::proto::loki::{entry_adapter, label_pair_adapter};
 use model::proto::otlp::any_value;
 use model::wire::{Fields, Value, close, len_key, only_bytes, only_varint, open, put_bytes, put_varint, varint_len};
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The hash and size of a pair that was appended to an entry.
@@ -154,11 +154,16 @@ pub(super) fn read_pair(pair: &[u8]) -> Option<(&[u8], &[u8])> {
 /// The size of the bitmap that is checked before the hashes.
 const BITS: usize = 512;
 
+/// A level with more names than this is not searched linearly.
+const LISTED_MAX: usize = 64;
+
 /// The names of a level, by hash.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Names {
     pub(super) bits: Bits,
     pub(super) hashes: Vec<u64>,
+    /// The hashes after the first [`LISTED_MAX`] again. The set is ordered, so that an empty one costs nothing.
+    further: BTreeSet<u64>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -185,11 +190,18 @@ impl Bits {
 impl Names {
     /// Adds a name and returns whether it was already present.
     pub(super) fn add(&mut self, hash: u64) -> bool {
-        let is_present = self.bits.set(hash) && self.hashes.contains(&hash);
+        let is_present = self.bits.set(hash) && self.contains(hash);
         if !is_present {
+            if self.hashes.len() >= LISTED_MAX {
+                self.further.insert(hash);
+            }
             self.hashes.push(hash);
         }
         is_present
+    }
+
+    pub(super) fn contains(&self, hash: u64) -> bool {
+        self.hashes[..self.hashes.len().min(LISTED_MAX)].contains(&hash) || self.further.contains(&hash)
     }
 }
 
@@ -238,7 +250,7 @@ impl MetadataLevel {
     #[inline]
     pub(super) fn overridden_by(&self, inner: &MetadataLevel) -> bool {
         let mut bits = self.names.bits;
-        inner.names.hashes.iter().any(|&hash| bits.set(hash) && self.names.hashes.contains(&hash))
+        inner.names.hashes.iter().any(|&hash| bits.set(hash) && self.names.contains(hash))
     }
 
     /// Returns this level without the pairs that `inner` overrides.
@@ -257,6 +269,9 @@ impl MetadataLevel {
         self.rendered.clear();
         self.rendered.shrink_to(KEPT_BYTES);
         self.names.bits = Bits::default();
+        if self.names.hashes.len() > LISTED_MAX {
+            self.names.further.clear();
+        }
         self.names.hashes.clear();
         self.size = 0;
         self.has_duplicates = false;

@@ -122,13 +122,29 @@ pub struct RejectedRecord {
     record: Vec<u8>,
 }
 
+/// A resource and a scope of more than this size are not repeated for each rejected record.
+const REPEATED_BYTES_MAX: usize = 4 << 10;
+
 impl RejectedRecord {
     /// Returns an `ExportLogsServiceRequest` with only this record, its scope and its enriched resource. It can be sent
     /// again once the limit is raised.
     pub fn request(&self) -> Vec<u8> {
+        self.request_with(&[])
+    }
+
+    /// Whether the next rejected record belongs in the same request, because they share a large resource or scope.
+    pub fn is_joined_by(&self, next: &RejectedRecord) -> bool {
+        let shares_all = Arc::ptr_eq(&self.encoded, &next.encoded) && Arc::ptr_eq(&self.scope, &next.scope);
+        shares_all && self.shared_bytes() > REPEATED_BYTES_MAX && self.reason == next.reason
+    }
+
+    /// Like [`RejectedRecord::request`], with the records that join this one.
+    pub fn request_with(&self, joined: &[RejectedRecord]) -> Vec<u8> {
         let mut scope_logs = Vec::new();
         put_bytes(&mut scope_logs, scope_logs::SCOPE, &self.scope);
-        put_bytes(&mut scope_logs, scope_logs::LOG_RECORDS, &self.record);
+        for rejected in [self].into_iter().chain(joined) {
+            put_bytes(&mut scope_logs, scope_logs::LOG_RECORDS, &rejected.record);
+        }
 
         let resource = [&self.encoded.bytes[..], &self.encoded.pod_attributes].concat();
         let mut resource_logs = Vec::new();
@@ -140,9 +156,22 @@ impl RejectedRecord {
         request
     }
 
-    /// Estimates the memory of this record in bytes, without the parts that it shares with others.
-    fn weight(&self) -> usize {
-        size_of::<RejectedRecord>() + self.detail.len() + self.line.len() + self.record.len()
+    fn shared_bytes(&self) -> usize {
+        self.encoded.bytes.len() + self.encoded.pod_attributes.len() + self.scope.len()
+    }
+
+    /// Estimates the memory of this record and of its part of a request, in bytes.
+    fn weight(&self, previous: Option<&RejectedRecord>) -> usize {
+        let is_joined = previous.is_some_and(|previous| previous.is_joined_by(self));
+        let has_own_labels = !Arc::ptr_eq(&self.labels, &self.encoded.labels);
+        let shared_bytes = if is_joined { 0 } else { self.shared_bytes() };
+        let label_bytes = if is_joined && !has_own_labels { 0 } else { self.labels.len() };
+        size_of::<RejectedRecord>()
+            + self.detail.len()
+            + self.line.len()
+            + self.record.len()
+            + shared_bytes
+            + label_bytes
     }
 }
 

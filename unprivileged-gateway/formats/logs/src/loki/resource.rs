@@ -84,7 +84,7 @@ impl EncodedResource {
     fn weight(&self) -> usize {
         let pairs = self.enrichment.iter().chain(&self.named);
         let enrichment: usize = pairs.map(|(name, value)| name.len() + value.len() + 48).sum();
-        let names = 8 * self.metadata.names.hashes.len();
+        let names = 24 * self.metadata.names.hashes.len();
         ENTRY_OVERHEAD_BYTES
             + self.bytes.len()
             + self.pod_attributes.len()

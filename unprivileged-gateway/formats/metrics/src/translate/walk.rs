@@ -21,6 +21,7 @@ use model::metric_names::{self as names, Shape};
 use model::proto::otlp::{
     data_point, instrumentation_scope, metric, metric_data, metrics_data, resource_metrics, scope_metrics, sum,
 };
+use model::record_limit::{EXPANDS_TOO_MUCH, expands_too_much};
 use model::wire::{Fields, Value, WireError};
 use std::borrow::Cow;
 
@@ -47,6 +48,11 @@ pub(super) fn request(
     from: ResumePoint,
     out: &mut Vec<u8>,
 ) -> Result<TranslateCounts, Malformed> {
+    // An edge or an earlier version may have stored such a request. All its series would be in memory at once.
+    if from == ResumePoint::default() && expands_too_much(model::otlp::RequestKind::Metrics, raw) {
+        return Err(Malformed { part: "ExportMetricsServiceRequest", what: EXPANDS_TOO_MUCH, at: 0 });
+    }
+
     let begin = out.len();
     let until = out.len() + ROUND_BYTES;
     let received_ms = (intake_meta.received_at / 1_000_000) as i64;

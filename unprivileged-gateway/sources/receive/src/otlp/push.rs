@@ -18,6 +18,8 @@ pub(super) const PATH: &str = "/push.v1.PusherService/Push";
 /// An upper bound on the memory that a profile needs in addition to its bytes, while it waits for its sync.
 const PROFILE_BYTES: u64 = 4 << 10;
 const LABEL_BYTES: u64 = size_of::<(String, String)>() as u64;
+/// The labels are stored in the header of a frame, which has room for twice this size.
+const LABELS_BYTES_MAX: usize = 32 << 10;
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
 impl<I: FrameSink> ReceiverContext<I> {
@@ -69,6 +71,10 @@ fn read(request: &[u8]) -> Result<Vec<LabelledProfile>, RequestError> {
     for series in fields(request, push_request::SERIES) {
         let series = series.map_err(malformed)?;
         let labels = labels_of(series).map_err(malformed)?;
+        let bytes: usize = labels.iter().map(|(name, value)| LABEL_BYTES as usize + name.len() + value.len()).sum();
+        if bytes > LABELS_BYTES_MAX {
+            return Err(RequestError::Malformed("the labels of a series exceed 32 KiB; shorten them".to_owned()));
+        }
         for sample in fields(series, raw_profile_series::SAMPLES) {
             let raw = sample.and_then(|sample| last(sample, raw_sample::RAW_PROFILE)).map_err(malformed)?;
             if !raw.is_empty() {

@@ -20,7 +20,7 @@ use model::envelope::{FrameKind, IntakeMetadata};
 use model::otlp::{Repair, RequestKind, check, has_impossible_times, repaired, with_possible_times};
 use model::pod_metadata::MetadataTarget;
 use model::proto::otlp::{partial_success, response};
-use model::record_limit::TOO_MANY_RECORDS;
+use model::record_limit::{EXPANDS_TOO_MUCH, TOO_MANY_RECORDS, expands_too_much};
 use model::signal::Signal;
 use model::wire::{put_bytes, put_varint, varint_key};
 use std::sync::Arc;
@@ -112,6 +112,9 @@ impl<I: FrameSink> ReceiverContext<I> {
         }
         let Validated { items, bytes, repair } =
             validate(request_kind, bytes, repair, self.max_request, &mut memory).await?;
+        if expands_too_much(request_kind, &bytes) {
+            return Err(RequestError::TooLarge(EXPANDS_TOO_MUCH.to_owned()));
+        }
         let mut accepted = Accepted::default();
         if let Some(repair) = repair {
             // The compressed form lacks the repairs, so it cannot be forwarded.

@@ -16,7 +16,7 @@ use crate::push::Push;
 use crate::transform::{EncodePosition, PUSH_BYTES, Part, PushBatch, RecipientFilter, SpecialStreams};
 use logs::chunk::join::LineAssembler;
 use logs::chunk::otlp::Requests;
-use logs::loki::{Encoder, LineAdded, Packing, Part as StreamPart};
+use logs::loki::{Encoder, LineAdded, Packing, Part as StreamPart, RejectedRecord};
 use logs::record::Line;
 use std::cell::RefCell;
 use std::ops::Range;
@@ -315,9 +315,11 @@ impl RecipientFilter<'_> {
         if let Some(e) = added.malformed {
             out.rejected.push(self.malformed(frame, &e.to_string()));
         }
-        for record in added.rejected_records {
+        for group in added.rejected_records.chunk_by(RejectedRecord::is_joined_by) {
+            let [record, joined @ ..] = group else { continue };
             let item = QuarantineItem::new(self.id, self.signal, frame.seq, record.reason, &record.detail, "otlp");
-            out.rejected.push(item.with_labels(record.labels.to_string()).with_payload(record.request().into(), 1));
+            let item = item.with_labels(record.labels.to_string());
+            out.rejected.push(item.with_payload(record.request_with(joined).into(), group.len() as u64));
         }
 
         position.place = added.next.unwrap_or_default();

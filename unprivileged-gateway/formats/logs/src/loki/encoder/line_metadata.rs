@@ -137,7 +137,7 @@ impl SharedMetadata {
 }
 
 fn has_name(metadata: &MetadataLevel, name: &[u8]) -> bool {
-    metadata.names.hashes.contains(&name_hash(name))
+    metadata.names.contains(name_hash(name))
 }
 
 #[cfg(test)]

@@ -238,6 +238,7 @@ impl Encoder {
     ) -> Result<Option<usize>, EncodeError> {
         let mut fields = Fields(b.get(from..).ok_or(WireError::Short)?);
         let mut stream = None;
+        let mut rejected_scope: Option<Arc<[u8]>> = None;
         let alloy_scope = encoded.alloy.as_ref().and_then(|resource| resource.scope(scope));
         loop {
             let at = b.len() - fields.0.len();
@@ -264,10 +265,10 @@ impl Encoder {
                     labels,
                     line,
                     encoded: encoded.clone(),
-                    scope: scope.into(),
+                    scope: rejected_scope.get_or_insert_with(|| Arc::from(scope)).clone(),
                     record: record.to_vec(),
                 };
-                context.rejected_bytes += rejected.weight();
+                context.rejected_bytes += rejected.weight(context.added.rejected_records.last());
                 context.added.rejected_records.push(rejected);
             }
         }

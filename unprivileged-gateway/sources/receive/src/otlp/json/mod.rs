@@ -9,7 +9,8 @@
 //! is *packed*: its values share one tag and one length.
 //!
 //! Limitation: the lengths of nested messages are not known in advance, so each message is moved once when its length
-//! is inserted before it. The tolerant pass also scans a value once for each value that contains it.
+//! is inserted before it. The tolerant pass also scans a value once for each value that contains it, up to a
+//! limit. Beyond that, an invalid nested value costs the value that contains it.
 
 mod characters;
 mod schema;
@@ -26,6 +27,9 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use std::fmt;
 
+/// The tolerant pass scans nested values again for this multiple of the text's size, plus a minimum.
+const RESCANS: usize = 2;
+const RESCAN_BYTES_MIN: usize = 4 << 20;
 /// The maximum ratio of protobuf size to JSON size. The worst case is `0,` in an array of fixed 64-bit numbers.
 pub(super) const GROWTH_MAX: u64 = 4;
 
@@ -55,7 +59,14 @@ pub(super) fn convert(signal: Signal, text: &[u8], max: usize) -> Result<(Vec<u8
 
 /// Converts a request of Pyroscope's `push.v1`. Its protobuf is smaller than `text`.
 pub(super) fn convert_push(text: &[u8], max: usize) -> Result<Vec<u8>, RequestError> {
-    let mut out = Out { bytes: Vec::with_capacity(text.len()), max, full: false, repair: None };
+    let mut out = Out {
+        bytes: Vec::with_capacity(text.len()),
+        max,
+        full: false,
+        rescan_bytes: RESCANS * text.len() + RESCAN_BYTES_MIN,
+        is_in_value: false,
+        repair: None,
+    };
     out.read(&schema::PUSH_REQUEST, text)
         .map_err(|e| RequestError::Malformed(format!("invalid push.v1 request: {e}")))?;
     Ok(out.bytes)
@@ -78,7 +89,14 @@ fn read(
             ));
         }
     };
-    let mut out = Out { bytes: Vec::with_capacity(text.len().min(max)), max, full: false, repair };
+    let mut out = Out {
+        bytes: Vec::with_capacity(text.len().min(max)),
+        max,
+        full: false,
+        rescan_bytes: RESCANS * text.len() + RESCAN_BYTES_MIN,
+        is_in_value: false,
+        repair,
+    };
     match out.read(message, text) {
         Ok(()) => Ok((out.bytes, out.repair)),
         Err(_) if out.full => {
@@ -94,6 +112,10 @@ struct Out {
     max: usize,
     /// Whether `max` was exceeded. This tells that error from serde's others.
     full: bool,
+    /// How many more bytes of nested values may be parsed on their own.
+    rescan_bytes: usize,
+    /// Whether an `AnyValue` is being parsed on its own.
+    is_in_value: bool,
     /// The repairs of the second, tolerant pass. In the first it is `None`, and an invalid record fails the request.
     repair: Option<Repair>,
 }
@@ -335,7 +357,8 @@ struct ValueVisitor<'a> {
 impl ValueVisitor<'_> {
     fn read<'de, D: Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
         let is_any_value = || matches!(self.field.kind, Type::Message(it) if std::ptr::eq(it, &schema::ANY_VALUE));
-        if self.out.is_tolerant() && self.depth < NESTING_MAX && is_any_value() {
+        let may_scan = !self.out.is_in_value || self.out.rescan_bytes > 0;
+        if self.out.is_tolerant() && self.depth < NESTING_MAX && may_scan && is_any_value() {
             return self.read_or_omit(Deserialize::deserialize(json)?);
         }
         json.deserialize_any(self)
@@ -346,7 +369,12 @@ impl ValueVisitor<'_> {
     fn read_or_omit<E: Error>(self, value: &RawValue) -> Result<(), E> {
         let ValueVisitor { field, out, depth, place } = self;
         let start = out.bytes.len();
+        let is_nested = std::mem::replace(&mut out.is_in_value, true);
+        if is_nested {
+            out.rescan_bytes = out.rescan_bytes.saturating_sub(value.get().len());
+        }
         let read = value.deserialize_any(ValueVisitor { field, out: &mut *out, depth, place });
+        out.is_in_value = is_nested;
         out.check_capacity()?;
         if let (Err(_), Some(repair)) = (read, &mut out.repair) {
             repair.omitted_values += 1;
