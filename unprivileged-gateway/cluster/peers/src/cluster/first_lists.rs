@@ -9,7 +9,8 @@
 //!   and more. That order is strict, so two members never step back for each other.
 //!
 //! A member without another participant never waits. Once it has had all its lists, it keeps their targets through
-//! errors, and does not ask again.
+//! errors, and does not ask again. An empty list counts as missing, so a participant ignores those that become missing
+//! after its start. A member of version 0.6.0 cannot answer, and only delays a viewer until the end of its start.
 
 use super::Cluster;
 use ::cluster::MemberState;
@@ -27,15 +28,20 @@ pub(super) const QUESTION: u8 = 0x82;
 const ASK_MIN: Duration = Duration::from_secs(1);
 const ASK_MAX: Duration = Duration::from_secs(10);
 
+/// The time after which a member has seen which lists it has.
+const START: Duration = Duration::from_secs(45);
+
 /// The facts on which the answers depend.
 #[derive(Clone, Default, PartialEq)]
 struct Situation {
     missing: BTreeSet<String>,
     participants: Vec<SocketAddr>,
     is_participant: bool,
+    is_starting: bool,
 }
 
 pub(super) struct FirstLists {
+    started_at: Instant,
     have_arrived: bool,
     situation: Situation,
     /// The result of the last question in this situation.
@@ -48,6 +54,7 @@ pub(super) struct FirstLists {
 impl FirstLists {
     pub(super) fn new() -> FirstLists {
         FirstLists {
+            started_at: Instant::now(),
             have_arrived: false,
             situation: Situation::default(),
             must_wait: None,
@@ -60,7 +67,11 @@ impl FirstLists {
     /// Returns the missing lists if this member must not own targets because of them. It asks the others when that is
     /// due, and must be called about once per second.
     pub(super) fn awaited(&mut self, cluster: &Cluster, is_participant: bool) -> BTreeSet<String> {
-        let missing = if self.have_arrived { BTreeSet::new() } else { cluster.0.missing_lists.names() };
+        let is_starting = self.started_at.elapsed() < START;
+        let mut missing = if self.have_arrived { BTreeSet::new() } else { cluster.0.missing_lists.names() };
+        if is_participant && !is_starting {
+            missing.retain(|name| self.situation.missing.contains(name));
+        }
         self.have_arrived = missing.is_empty();
         if self.have_arrived {
             return missing;
@@ -68,9 +79,10 @@ impl FirstLists {
 
         let table = cluster.0.table.load();
         let others = table.members.iter().filter(|it| !it.is_self && it.info.state == MemberState::Participant);
-        let situation = Situation { missing, participants: others.map(|it| it.info.addr).collect(), is_participant };
+        let participants = others.map(|it| it.info.addr).collect();
+        let situation = Situation { missing, participants, is_participant, is_starting };
         if situation != self.situation {
-            *self = FirstLists { situation, ..FirstLists::new() };
+            *self = FirstLists { situation, started_at: self.started_at, ..FirstLists::new() };
         }
         if self.situation.participants.is_empty() {
             return BTreeSet::new();
@@ -88,11 +100,23 @@ impl FirstLists {
     }
 }
 
-/// Asks all participants. One that does not respond changes nothing: a viewer waits, and a participant stays.
 async fn must_wait(cluster: Cluster, situation: Situation) -> bool {
-    let question = question(&situation.missing, situation.is_participant);
-    let answers = join_all(situation.participants.iter().map(|to| cluster.ask(*to, &question))).await;
-    answers.into_iter().any(|may_work| !may_work.unwrap_or(situation.is_participant))
+    let answers = situation.participants.iter().map(|to| must_wait_for(&cluster, *to, &situation));
+    join_all(answers).await.contains(&true)
+}
+
+/// Asks one participant. If it does not respond, nothing changes: a viewer waits, and a participant stays.
+async fn must_wait_for(cluster: &Cluster, to: SocketAddr, situation: &Situation) -> bool {
+    let Situation { missing, is_participant, is_starting, .. } = situation;
+    match cluster.ask(to, &question(missing, *is_participant)).await {
+        Err(_) => !is_participant,
+        Ok(true) => false,
+        // Only a member that does not know the question refuses it without any missing list.
+        Ok(false) if matches!(cluster.ask(to, &question(&BTreeSet::new(), false)).await, Ok(false)) => {
+            *is_starting && !is_participant
+        }
+        Ok(false) => true,
+    }
 }
 
 pub(super) fn question(missing: &BTreeSet<String>, is_participant: bool) -> Vec<u8> {
