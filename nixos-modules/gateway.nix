@@ -435,6 +435,8 @@ in
         # (docs/guides/operating.md).
         Type = "notify";
         WatchdogSec = 30;
+        # A start waits for a bad sector of the WAL for several minutes.
+        TimeoutStartSec = 600;
         ExecStart = "${lib.getExe cfg.package} run -c /etc/bulkhead/gateway.yaml";
         ExecReload = "${pkgs.util-linux}/bin/kill -HUP $MAINPID";
         LoadCredential = lib.mapAttrsToList (name: path: "${name}:${path}") cfg.credentials;

@@ -114,7 +114,8 @@ securityContext:  {{- include "bulkhead.securityContext" . | nindent 2 }}
 startupProbe:
   httpGet: { path: /-/live, port: http-metrics, scheme: {{ $scheme }} }
   periodSeconds: 1
-  failureThreshold: 120
+  {{- /* A start waits for a bad sector of the WAL for several minutes. */}}
+  failureThreshold: 600
 readinessProbe:
   httpGet: { path: /-/ready, port: http-metrics, scheme: {{ $scheme }} }
   {{- /* Three failed checks must fit into the `shutdown_delay` of syslog over UDP. */}}

@@ -366,7 +366,7 @@ spec:
           startupProbe:
             httpGet: { path: /-/live, port: http-metrics, scheme: HTTP }
             periodSeconds: 1
-            failureThreshold: 120
+            failureThreshold: 600
           readinessProbe:
             httpGet: { path: /-/ready, port: http-metrics, scheme: HTTP }
             periodSeconds: 5

@@ -526,7 +526,7 @@ spec:
           startupProbe:
             httpGet: { path: /-/live, port: http-metrics, scheme: HTTP }
             periodSeconds: 1
-            failureThreshold: 120
+            failureThreshold: 600
           readinessProbe:
             httpGet: { path: /-/ready, port: http-metrics, scheme: HTTP }
             periodSeconds: 5
@@ -975,7 +975,7 @@ spec:
           startupProbe:
             httpGet: { path: /-/live, port: http-metrics, scheme: HTTP }
             periodSeconds: 1
-            failureThreshold: 120
+            failureThreshold: 600
           readinessProbe:
             httpGet: { path: /-/ready, port: http-metrics, scheme: HTTP }
             periodSeconds: 5

@@ -16,6 +16,7 @@ mod delivery;
 mod delta_metrics;
 mod derived_metrics;
 mod destination;
+mod disk_faults;
 mod disk_full;
 mod edge;
 mod edge_joining;

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use store::saved_state::read_file_at_start;
 use telemetry::problems::{Finding, Kind, Observations, Unit};
 use telemetry::{LostBacklogs, unix_ms};
 use wal::{Disk, Durability, RealDisk};
@@ -94,9 +95,9 @@ struct Backlogs {
 }
 
 impl OrphanedLogs {
-    /// Loads the list from the storage directory. An unreadable file counts as empty.
+    /// Loads the list from the storage directory. A damaged file counts as empty.
     pub fn open(storage: &Path, orphaned_after: Duration) -> OrphanedLogs {
-        let read = |name| serde_json::from_slice::<Vec<StoredBacklog>>(&std::fs::read(storage.join(name)).ok()?).ok();
+        let read = |name| serde_json::from_slice::<Vec<StoredBacklog>>(&read_file_at_start(&storage.join(name))?).ok();
         let lines = [FILE, DECLARED_FILE].into_iter().filter_map(read).flatten();
         let list = ::cluster::OrphanedLogs::restore(lines.map(KnownBacklog::from));
         let origin = Instant::now();

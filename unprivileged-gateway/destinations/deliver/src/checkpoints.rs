@@ -11,7 +11,10 @@
 //! Limitation: a checkpoint is written by the destination's own thread, which sends nothing meanwhile.
 
 use model::Malformed;
+use std::io;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use wal::{DestinationId, Disk, Durability, Log, Volume};
 
 /// Where the state of one tenant is kept, and the position for which it is wanted.
@@ -24,11 +27,18 @@ pub(crate) struct StatePlace {
     pub(crate) position: u64,
     /// The state begins anew at this position, because the records before it were handed over.
     pub(crate) handed_over_upto: u64,
+    /// It is set when the disk has failed to list or read checkpoints, so that the restored state may be wrong.
+    pub(crate) has_failed: Arc<AtomicBool>,
 }
 
 impl StatePlace {
     fn disk(&self) -> Arc<dyn Disk> {
         self.volume.disk(&self.directory)
+    }
+
+    fn note_failure(&self, error: &io::Error) {
+        tracing::error!(folder = self.directory, %error, "failed to read the checkpoints");
+        self.has_failed.store(true, Relaxed);
     }
 
     /// Returns the position before which the checkpoints have all changes of the state.
@@ -48,21 +58,22 @@ enum Restored {
     Nothing,
 }
 
-/// `written` has the positions of the checkpoints in `directory`, in ascending order.
+/// `written` has the positions of the checkpoints, in ascending order.
 fn restore_newest_readable(
-    disk: &dyn Disk,
-    directory: &str,
+    place: &StatePlace,
     written: &[u64],
     mut restore: impl FnMut(&[u8]) -> Result<(), Malformed>,
 ) -> Restored {
     for (failures, &seq) in written.iter().rev().enumerate() {
-        let bytes = disk.read_file(&seq.to_string()).map_err(|error| error.to_string());
-        let result = bytes.and_then(|bytes| restore(&bytes).map_err(|error| error.to_string()));
+        let bytes = place.disk().read_file(&seq.to_string()).inspect_err(|error| place.note_failure(error));
+        let result = bytes
+            .map_err(|error| error.to_string())
+            .and_then(|bytes| restore(&bytes).map_err(|error| error.to_string()));
         match result {
             Ok(()) if failures == 0 => return Restored::Newest(seq),
             Ok(()) => return Restored::Older(seq),
             Err(error) => {
-                let path = format!("{directory}/{seq}");
+                let path = format!("{}/{seq}", place.directory);
                 tracing::error!(path, error, "failed to read a checkpoint; falling back to an older one");
             }
         }
@@ -89,14 +100,15 @@ impl Checkpoints {
     /// because their records are translated again.
     pub(crate) fn open(place: StatePlace, restore: impl FnMut(&[u8]) -> Result<(), Malformed>) -> Checkpoints {
         let disk = place.disk();
-        let mut written: Vec<u64> = disk.list().into_iter().flatten().filter_map(|name| name.parse().ok()).collect();
+        let names = disk.list().inspect_err(|error| place.note_failure(error)).unwrap_or_default();
+        let mut written: Vec<u64> = names.iter().filter_map(|name| name.parse().ok()).collect();
         written.sort_unstable();
         for invalid in written.extract_if(.., |seq| *seq > place.position || *seq <= place.handed_over_upto) {
             let _ = disk.remove(&invalid.to_string());
         }
 
         let usual_start = place.resume_at();
-        let resumes_at = match restore_newest_readable(&*disk, &place.directory, &written, restore) {
+        let resumes_at = match restore_newest_readable(&place, &written, restore) {
             // Only the newest checkpoint is known to have all changes before the usual start.
             Restored::Newest(seq) => usual_start.max(seq),
             Restored::Older(seq) => seq,
@@ -168,7 +180,7 @@ impl Checkpoints {
             let _ = disk.remove(&seq.to_string());
         }
         // The directory of the default tenant holds those of the others.
-        if self.place.volume.directories(&self.place.directory).is_empty() {
+        if self.place.volume.directories(&self.place.directory).is_ok_and(|names| names.is_empty()) {
             let _ = self.place.volume.remove_directory(&self.place.directory);
         }
     }

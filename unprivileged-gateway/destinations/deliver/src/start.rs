@@ -20,6 +20,7 @@ use net::http::SetupError;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use store::Ledger;
 use store::budget::Budget;
 use store::offers::Offers;
 use store::quarantine::ItemFormat;
@@ -29,6 +30,7 @@ use store::reader::rate_limit::RateLimit;
 use store::reader::repeats::Repeats;
 use store::reader::router::Router;
 use store::reader::stall::StallWatch;
+use store::saved_state::{Awaited, READ_RETRY_DELAY, wait_until_readable};
 use store::{SignalLog, Store};
 use tokio_util::sync::CancellationToken;
 
@@ -112,7 +114,8 @@ impl DeliverySettings {
         let budget = services.budget.clone();
         let stop = stop.clone();
         Ok(Task::thread(format!("{}/{}", self.id().name(), shard.log.name()), async move || {
-            if let Some(delivery) = settings.new_loop(checked, &store, &store.shards(signal)[number], &budget, stop) {
+            let shard = &store.shards(signal)[number];
+            if let Some(delivery) = settings.new_loop(checked, &store, shard, &budget, stop).await {
                 delivery.run().await;
             }
         }))
@@ -137,8 +140,30 @@ impl DeliverySettings {
         Repeats::new(self.id(), &progress.repeats, &self.files).ok()?
     }
 
-    /// Returns `None` if the destination is not registered in the WAL.
-    fn new_loop(
+    /// Reads the progress, and prepares the encoders for their checkpoints. While the disk fails it waits, because both
+    /// would otherwise be overwritten. Returns `None` if the destination is stopped meanwhile.
+    async fn read_saved(
+        &self,
+        files: &ProgressFiles,
+        encoders: &mut TenantEncoders,
+        ledger: &Ledger,
+        stop: &CancellationToken,
+    ) -> Option<Progress> {
+        let what = format!("the saved state of {}", self.id());
+        let read = || Ok((files.read()?, files.handed_over_upto()?, encoders.find_saved()?));
+        let report = |error: &_| ledger.failed(format!("cannot read {what}: {error}"), READ_RETRY_DELAY);
+        match wait_until_readable(&what, stop, read, report).await {
+            Awaited::Read((progress, handed_over_upto, saved_tenants)) => {
+                encoders.restore(saved_tenants, handed_over_upto);
+                Some(progress)
+            }
+            Awaited::GivenUp => Some(files.read().unwrap_or_default()),
+            Awaited::Stopped => None,
+        }
+    }
+
+    /// Returns `None` if the destination is not registered in the WAL, or is stopped before it has begun.
+    async fn new_loop(
         &self,
         checked: Checked,
         store: &Store,
@@ -150,7 +175,9 @@ impl DeliverySettings {
         let to = self.to();
         let files = ProgressFiles::new(store, &shard.log, id);
         let rules = Generation { routing: to.routing(), labels: self.files.files.clone(), ..Generation::default() };
-        let mut progress = files.read();
+        let ledger = shard.ledger(id)?;
+        let mut encoders = TenantEncoders::new(self, checked.encoders, store, shard)?;
+        let mut progress = self.read_saved(&files, &mut encoders, &ledger, &stop).await?;
         // Versions up to 0.3 saved the tenants' positions in another format.
         if progress == Progress::default() && to.tenant_choice().is_some() {
             progress.generations.extend(read_old(store, &shard.log, id, &rules));
@@ -166,14 +193,13 @@ impl DeliverySettings {
             router = Some(Router::assembling(id, &self.files, shard.signal));
         }
 
-        let ledger = shard.ledger(id)?;
         let policy = checked.policy;
         if let Some(limits) = &policy.adaptive {
             ledger.account().remote.limits(limits.samples, limits.requests);
         }
 
         let roster = Roster {
-            encoders: TenantEncoders::new(self, checked.encoders, store, shard, files.handed_over_upto())?,
+            encoders,
             options: policy.retry,
             concurrency: policy.adaptive.as_ref().map(|limits| ConcurrencyLimit::new(limits.requests)),
             patience: to.tenant_choice().map(|choice| choice.patience),

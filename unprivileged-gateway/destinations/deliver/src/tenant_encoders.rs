@@ -7,8 +7,11 @@ use crate::encoder::Encoder;
 use crate::settings::DeliverySettings;
 use model::envelope::FrameKind;
 use std::cell::RefCell;
+use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use store::saved_state::check_files;
 use store::{Ledger, SignalLog, Store, frame_codec};
 use wal::Frame;
 
@@ -27,6 +30,13 @@ pub(crate) struct TenantEncoders {
     /// The place of the default tenant's state, at the cursor.
     place: StatePlace,
     default_tenant: String,
+    /// The directory that has those of all destinations of this kind, and the destination's previous name there.
+    parent: &'static str,
+    was: Option<String>,
+    /// The tenants that had checkpoints at the start.
+    pub(crate) saved_tenants: Vec<String>,
+    /// Whether the checkpoints were readable at the start. If they have been given up, a failure is no reason to stop.
+    were_readable: bool,
 }
 
 impl TenantEncoders {
@@ -36,7 +46,6 @@ impl TenantEncoders {
         encoders: Encoders,
         store: &Store,
         shard: &SignalLog,
-        handed_over_upto: u64,
     ) -> Option<TenantEncoders> {
         let id = settings.id();
         let (sharing, parent) = match encoders {
@@ -52,28 +61,65 @@ impl TenantEncoders {
             log: shard.log.clone(),
             id: id.clone(),
             position: shard.log.cursor(id)?.seq,
-            handed_over_upto,
+            handed_over_upto: 0,
+            has_failed: Arc::default(),
         };
 
-        let encoders = TenantEncoders { sharing, place, default_tenant: settings.to().routing().default };
-        if let Some(was) = settings.recipient.previous_name()
-            && encoders.have_state()
-        {
-            encoders.follow_rename(parent, was);
-        }
-        Some(encoders)
+        Some(TenantEncoders {
+            sharing,
+            place,
+            default_tenant: settings.to().routing().default,
+            parent,
+            was: settings.recipient.previous_name().map(str::to_owned),
+            saved_tenants: Vec::new(),
+            were_readable: false,
+        })
     }
 
-    fn follow_rename(&self, parent: &str, was: &str) {
+    /// Follows a rename, and returns the tenants that have checkpoints. It fails if any checkpoint cannot be read.
+    pub(crate) fn find_saved(&self) -> io::Result<Vec<String>> {
+        if !self.have_state() {
+            return Ok(Vec::new());
+        }
+        self.follow_rename()?;
+
+        let StatePlace { volume, directory, .. } = &self.place;
+        check_files(&*volume.disk(directory))?;
+        if self.default_tenant.is_empty() {
+            return Ok(Vec::new());
+        }
+        let tenants = volume.directories(&format!("{directory}/{TENANTS}"))?;
+        for tenant in &tenants {
+            check_files(&*volume.disk(&format!("{directory}/{TENANTS}/{tenant}")))?;
+        }
+        Ok(tenants)
+    }
+
+    /// Takes the result of [`TenantEncoders::find_saved`], and the end of the records that were handed over.
+    pub(crate) fn restore(&mut self, saved_tenants: Vec<String>, handed_over_upto: u64) {
+        self.saved_tenants = saved_tenants;
+        self.place.handed_over_upto = handed_over_upto;
+        self.were_readable = true;
+    }
+
+    /// Whether an encoder may have a wrong state, because its checkpoint could not be read. Nothing more may then be
+    /// encoded. The loop ends, and the next one waits until the checkpoints can be read.
+    pub(crate) fn have_failed(&self) -> bool {
+        self.were_readable && self.place.has_failed.load(Relaxed)
+    }
+
+    fn follow_rename(&self) -> io::Result<()> {
+        let Some(was) = &self.was else { return Ok(()) };
         let StatePlace { volume, directory, id, .. } = &self.place;
-        let names = volume.directories(parent);
+        let names = volume.directories(self.parent)?;
         let has = |wanted: &str| names.iter().any(|name| name == wanted);
         if has(was)
             && !has(id.name())
-            && let Err(error) = volume.rename_directory(&format!("{parent}/{was}"), directory)
+            && let Err(error) = volume.rename_directory(&format!("{}/{was}", self.parent), directory)
         {
             tracing::error!(destination = %id, %error, "failed to rename the checkpoints; delta sums begin again");
         }
+        Ok(())
     }
 
     pub(crate) fn have_state(&self) -> bool {
@@ -83,13 +129,6 @@ impl TenantEncoders {
     pub(crate) fn are_changed_by(&self, frame: &Frame) -> bool {
         let Sharing::PerTenant(_, changed_by, _) = self.sharing else { return false };
         frame_codec::open(frame).is_ok_and(|decoded| decoded.kind == changed_by)
-    }
-
-    /// Returns the tenants that have checkpoints.
-    pub(crate) fn tenants_with_state(&self) -> Vec<String> {
-        let has_tenants = self.have_state() && !self.default_tenant.is_empty();
-        let directory = format!("{}/{TENANTS}", self.place.directory);
-        if has_tenants { self.place.volume.directories(&directory) } else { Vec::new() }
     }
 
     /// Returns the position from which the WAL must be read, so that the encoders have their state at the cursor.

@@ -61,15 +61,15 @@ pub(super) async fn decisions(
         let mut destinations = Vec::new();
         for status in store.telemetry().sampling().all() {
             let name = status.destination.split_once('/').map_or("", |(_, name)| name);
-            let journal = Journal::open(releases.sampler_files(name));
+            let unreadable = |error| ApiError::busy(format!("cannot read the decisions: {error}"));
+            let journal = Journal::open(releases.sampler_files(name)).map_err(unreadable)?;
             let wait = config.send.otlp.get(name).and_then(|to| Some(to.tail_sampling.as_ref()?.decision_wait));
             let wait_ms = wait.unwrap_or_default().as_millis() as u64;
             // The journal has the times of the steady clock.
             let offset_ms = store.telemetry().clock().offset_ms();
             let since_ms =
                 ended_ms.map_or(0, |at| at.saturating_sub(SKEW_MS + wait_ms).saturating_add_signed(offset_ms));
-            let policy = journal.policy_of(id, since_ms);
-            let policy = policy.map_err(|error| ApiError::busy(format!("cannot read the decisions: {error}")))?;
+            let policy = journal.policy_of(id, since_ms).map_err(unreadable)?;
             let known_from_ms = journal.begun_ms().map_or(u64::MAX, |at| at.saturating_add_signed(-offset_ms));
             let state = match ended_ms {
                 _ if policy.is_some() => TraceState::Sent,
@@ -107,15 +107,16 @@ pub(super) async fn preview(
     let turn = turn.map_err(|_| ApiError::busy("too many searches are running; retry later"))?;
     let own = blocking(move || {
         let _turn = turn;
-        releases.survey(&summariser.with_bytes(), from_ms, Instant::now() + READ_TIME)
+        let sample = releases.survey(&summariser.with_bytes(), from_ms, Instant::now() + READ_TIME);
+        sample.map_err(|error| ApiError::busy(format!("cannot read the WAL of traces: {error}")))
     });
     if query.part {
-        return Ok(Response::new(Body::from(own.await?.encode(unix_ms()).encode_to_vec())));
+        return Ok(Response::new(Body::from(own.await??.encode(unix_ms()).encode_to_vec())));
     }
     let passed = PreviewParameters { part: true, from_ms: Some(from_ms), ..query }.encode();
     let counted = Some(Signals::of(&[Signal::Traces]));
     let (sample, others) = tokio::join!(own, Gathering::begin(&app, scope, counted, PREVIEW_PATH, &passed));
-    let mut sample = sample?;
+    let mut sample = sample??;
     let mut nodes = vec![NodeAnswer { name: app.parts.node.name.clone(), ..NodeAnswer::default() }];
     if let Some(mut others) = others {
         while let Some((survey, _)) = others.next(|body| Survey::decode(body)).await {

@@ -45,13 +45,13 @@ pub(super) fn quarantine_list(
     before: Option<u64>,
 ) -> Result<QuarantineResponse, ReadError> {
     let mut summary = store.quarantine().summary();
-    Ok(log_json::quarantine_list(&store.quarantine_view()?, &mut summary, limit, before))
+    log_json::quarantine_list(&store.quarantine_view()?, &mut summary, limit, before).map_err(ReadError::of_quarantine)
 }
 
 /// Describes one quarantined item with its payload.
 pub(super) fn quarantine_show(store: &Store, id: u64) -> Result<Option<QuarantineItemResponse>, ReadError> {
     let mut summary = store.quarantine().summary();
-    Ok(log_json::quarantine_show(&store.quarantine_view()?, &mut summary, id))
+    log_json::quarantine_show(&store.quarantine_view()?, &mut summary, id).map_err(ReadError::of_quarantine)
 }
 
 /// Returns one page of a WAL's frames from `from` on, or `None` if there is no such WAL.

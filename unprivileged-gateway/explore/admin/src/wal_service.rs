@@ -43,7 +43,7 @@ impl StoreAdmin {
     /// quarantine.
     fn renamed_quarantine(&self, config: &Config) -> Result<LogView, ApiError> {
         self.storage.store.quarantine().follow_renames(config);
-        self.storage.store.quarantine_view().map_err(failed)
+        self.storage.store.quarantine_view().map_err(|e| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, e.to_string()))
     }
 
     fn lock_replay(&self) -> Result<MutexGuard<'_, ()>, ApiError> {
@@ -176,7 +176,8 @@ impl WalAdmin for StoreAdmin {
         let _guard = self.lock_replay()?;
         let view = self.renamed_quarantine(&self.config.load_full())?;
         if !is_confirmed {
-            return Ok(preview_purge(&view, selection));
+            return preview_purge(&view, selection)
+                .map_err(|e| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, e.to_string()));
         }
         let purged = self.storage.store.quarantine().purge(&view, selection);
         purged.map_err(|e| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, format!("the purge is incomplete: {e}")))

@@ -135,8 +135,13 @@ pub fn unreadable(log: &str, u: &Unreadable) -> UnreadableRange {
 }
 
 /// Lists up to `limit` quarantined items older than `before`, newest first. It updates `summary`.
-pub fn quarantine_list(view: &LogView, summary: &mut Summary, limit: usize, before: Option<u64>) -> QuarantineResponse {
-    summary.update(view);
+pub fn quarantine_list(
+    view: &LogView,
+    summary: &mut Summary,
+    limit: usize,
+    before: Option<u64>,
+) -> io::Result<QuarantineResponse> {
+    summary.update(view)?;
     let start = quarantine_start(view);
     let mut end = before.unwrap_or(u64::MAX).min(view.next_seq);
     let mut rows = Vec::new();
@@ -144,9 +149,13 @@ pub fn quarantine_list(view: &LogView, summary: &mut Summary, limit: usize, befo
     // Sequence numbers are mostly consecutive, so a range of the wanted length usually suffices.
     while rows.len() < limit && end > start {
         let from = end.saturating_sub(width).max(start);
-        let items = frames(view, from).take_while(|frame| frame.seq < end);
-        let mut older: Vec<_> =
-            items.filter(|frame| !summary.is_handled(frame)).filter_map(|frame| row(&frame, summary)).collect();
+        let mut older = Vec::new();
+        for frame in quarantine::frames_between(view, from, end) {
+            let frame = frame?;
+            if !summary.is_handled(&frame) {
+                older.extend(row(&frame, summary));
+            }
+        }
         older.reverse();
         rows.append(&mut older);
         end = from;
@@ -154,7 +163,7 @@ pub fn quarantine_list(view: &LogView, summary: &mut Summary, limit: usize, befo
     }
     rows.truncate(limit);
     let total = summary.total();
-    QuarantineResponse { total: total.pieces, bytes: total.bytes, records: total.records, items: rows }
+    Ok(QuarantineResponse { total: total.pieces, bytes: total.bytes, records: total.records, items: rows })
 }
 
 fn row(frame: &Frame, summary: &Summary) -> Option<QuarantineItem> {
@@ -182,10 +191,15 @@ fn describe(id: u64, h: &quarantine::Header, bytes: u64, text_max: usize) -> Qua
 }
 
 /// Describes a quarantined item with its payload, or returns `None` if it does not exist. It updates `summary`.
-pub fn quarantine_show(view: &LogView, summary: &mut Summary, id: u64) -> Option<QuarantineItemResponse> {
-    summary.update(view);
-    let frame = frames(view, id.max(quarantine_start(view))).next();
-    let frame = frame.filter(|frame| frame.seq == id && !summary.is_handled(frame))?;
+pub fn quarantine_show(view: &LogView, summary: &mut Summary, id: u64) -> io::Result<Option<QuarantineItemResponse>> {
+    summary.update(view)?;
+    let frame = frames(view, id.max(quarantine_start(view))).next().transpose()?;
+    let frame = frame.filter(|frame| frame.seq == id && !summary.is_handled(frame));
+    Ok(frame.and_then(|frame| show(frame, summary)))
+}
+
+fn show(frame: Frame, summary: &Summary) -> Option<QuarantineItemResponse> {
+    let id = frame.seq;
     let frame = frame_json::exported(QUARANTINE, frame);
     let fits = |item: &DecodedItem| serde_json::to_writer(TreeSize::default(), &item.payload).is_ok();
     let decode = |limit| frame_json::quarantined(&frame, limit);

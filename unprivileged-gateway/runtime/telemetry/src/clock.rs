@@ -22,6 +22,15 @@ pub fn now() -> Instant {
     Instant::now()
 }
 
+/// Blocks the thread. In a simulation it returns at once.
+pub fn sleep(period: std::time::Duration) {
+    #[cfg(feature = "testing")]
+    if SIMULATED.get().is_some() {
+        return;
+    }
+    std::thread::sleep(period);
+}
+
 /// Returns Unix time in nanoseconds.
 pub fn now_ns() -> u64 {
     #[cfg(feature = "testing")]

@@ -4,6 +4,7 @@
 //! between two steps, in which the offset between the two clocks is constant.
 
 use crate::Store;
+use crate::saved_state::read_at_start;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use telemetry::SteadyClock;
@@ -47,7 +48,7 @@ pub(crate) struct ClockFile {
 
 /// `is_simulated` says that the clocks are not those of this machine.
 pub(crate) fn restore(directory: &Directory, clock: &SteadyClock, is_simulated: bool) {
-    let file = directory.volume().disk("").read_file(FILE).unwrap_or_default();
+    let file = read_at_start(FILE, || directory.volume().disk("").read_file(FILE)).unwrap_or_default();
     let SavedClock { periods, boot } = serde_json::from_slice(&file).unwrap_or_default();
 
     // The uptime shows how long ago the file was saved, unless the machine has rebooted.

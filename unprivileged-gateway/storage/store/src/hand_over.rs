@@ -170,7 +170,7 @@ impl<'a> Outgoing<'a> {
     fn exclude_from_series_state(&self, id: &DestinationId, upto: u64) {
         let files = ProgressFiles::new(self.store, self.log, id);
         // The note covers the whole backlog, so that it is synced only once.
-        if files.handed_over_upto() < upto
+        if !files.handed_over_upto().is_ok_and(|noted| noted >= upto)
             && let Err(error) = files.note_hand_over(self.log.stats().next_seq)
         {
             tracing::error!(destination = %id, %error, "failed to note the hand-over; returning points may be lost");

@@ -90,14 +90,18 @@ impl History {
     }
 
     /// Returns the frames of a segment that were not part of the backlog, each with its bits of `done`.
-    pub fn frames(&self, segment: &SegmentInfo) -> io::Result<impl Iterator<Item = (Frame, u64)> + use<>> {
+    pub fn frames(&self, segment: &SegmentInfo) -> io::Result<impl Iterator<Item = io::Result<(Frame, u64)>> + use<>> {
         let cursors = self.cursors.clone();
         let view = destination();
         let rules = self.rules.clone();
         let clock = self.clock.clone();
 
         let frames = self.log.read_segment(segment, segment.offsets.clone())?;
-        Ok(frames.filter_map(move |(_, frame)| {
+        Ok(frames.filter_map(move |read| {
+            let frame = match read {
+                Ok((_, frame)) => frame,
+                Err(error) => return Some(Err(error)),
+            };
             let is_backlog = cursors.iter().any(|(id, seq)| frame.seq >= *seq && !frame.is_done(id));
             if is_backlog {
                 return None;
@@ -108,7 +112,7 @@ impl History {
                 return None;
             }
             let done_bits = u64::from(is_old);
-            Some((rules.prepare(frame), done_bits))
+            Some(Ok((rules.prepare(frame), done_bits)))
         }))
     }
 
@@ -133,7 +137,7 @@ impl Store {
     /// Marks the segments that an earlier process has handed over. If the file is lost, the only harm is that
     /// searches find their records on both members.
     pub fn restore_handed_over(&self) {
-        let file = std::fs::read(self.directory().path().join(FILE)).unwrap_or_default();
+        let file = crate::saved_state::read_file_at_start(&self.directory().path().join(FILE)).unwrap_or_default();
         let mut all: HandedOver = serde_json::from_slice(&file).unwrap_or_default();
         for SignalLog { log, .. } in self.logs() {
             let stats = log.stats();

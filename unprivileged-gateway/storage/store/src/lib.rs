@@ -57,6 +57,7 @@ pub mod release;
 mod retention;
 mod role;
 mod sampler_cursor;
+pub mod saved_state;
 pub mod schedule;
 mod storage;
 mod unconfigured;
@@ -154,6 +155,10 @@ struct Inner {
     commits: CommitSettings,
     /// The size of the newest frames that each WAL keeps in memory for its readers.
     tail_bytes: usize,
+    /// The destinations of the last configuration, unless an earlier version or a new directory has none.
+    previous_destinations: Mutex<Option<BTreeSet<String>>>,
+    /// The time of the last call of [`Store::retry_failed_reads`].
+    reads_retried_at: Mutex<std::time::Instant>,
     /// This is locked while destinations are registered, or while those that are not configured lose records.
     reconfiguring: Mutex<()>,
 }
@@ -212,6 +217,8 @@ impl Store {
             measured_backlogs: Mutex::default(),
             commits,
             tail_bytes,
+            previous_destinations: Mutex::new(unconfigured::read_destinations(&directory)),
+            reads_retried_at: Mutex::new(telemetry::now()),
             reconfiguring: Mutex::default(),
             directory,
         }));
@@ -242,7 +249,7 @@ impl Store {
 
     /// Gives each destination of `config` its cursors and ledgers. The caller holds the lock `reconfiguring`.
     fn register_destinations(&self, config: &Config) {
-        let previous = self.previous_destinations();
+        let previous = self.0.previous_destinations.lock().clone();
         for signal in Signal::ALL {
             let mut absent = Vec::new();
             for shard in self.shards(signal) {
@@ -357,11 +364,9 @@ impl LogLocation<'_> {
         let clock = self.telemetry.clock().clone();
         options.earliest_time = Some(Box::new(move |age_ns| clock.earliest_within(age_ns)));
         let begun = std::time::Instant::now();
-        let (log, recovery) = Log::open(disk, options, now_ns()).map_err(|source| StoreError::Open {
-            log: name.into(),
-            path: self.path(),
-            source,
-        })?;
+        let opened = Log::open_patiently(disk, options, now_ns(), telemetry::clock::sleep);
+        let (log, recovery) =
+            opened.map_err(|source| StoreError::Open { log: name.into(), path: self.path(), source })?;
         self.telemetry.recovered(signal, begun.elapsed());
         report_recovery(signal, name, &recovery, self.telemetry);
         Ok(log)
@@ -376,6 +381,7 @@ impl LogLocation<'_> {
     ) -> Result<Vec<SignalLog>, StoreError> {
         let wanted = if is_sharded(signal) { intake_shards } else { 1 };
         let directories = self.directory.volume().directories("");
+        let directories = directories.map_err(|source| StoreError::Io { path: self.path(), source })?;
         let exists =
             |shard: &usize| is_sharded(signal) && directories.contains(&wal::shard_name(signal.name(), *shard));
         let count = (wanted..config::SHARDS_MAX.into()).rfind(exists).map_or(wanted, |last| last + 1);
@@ -494,7 +500,10 @@ impl SignalLog {
         let telemetry = store.telemetry();
         let account = telemetry.register(destination_config::info_of(config, id, self.signal));
         let processed = telemetry.processed_so_far().remove(&self.signal).unwrap_or_default();
-        let counted = ProgressFiles::new(store, &self.log, id).read().counted;
+        let progress = ProgressFiles::new(store, &self.log, id).read().inspect_err(|error| {
+            tracing::warn!(destination = %id, %error, "cannot read the progress; some records may be counted twice");
+        });
+        let counted = progress.unwrap_or_default().counted;
         Ledger::new(id.clone(), self.signal, &self.log, account, processed, counted, telemetry.clock())
     }
 

@@ -137,10 +137,12 @@ impl Backlog<'_> {
     }
 
     /// Returns how far delivery has got beyond the cursor. The saved state is used because it also applies at a start.
-    pub(crate) fn progress(&self, store: &Store) -> Vec<Generation> {
-        let mut runs = ProgressFiles::new(store, &self.shard.log, &self.ledger.id).read().generations;
+    pub(crate) fn progress(&self, store: &Store) -> Result<Vec<Generation>, ReadError> {
+        let log = &self.shard.log;
+        let failed = |source| ReadError { log: log.name().to_owned(), file: "progress".to_owned(), source };
+        let mut runs = ProgressFiles::new(store, log, &self.ledger.id).read().map_err(failed)?.generations;
         runs.retain(|run| run.upto > self.start());
-        runs
+        Ok(runs)
     }
 
     /// Like [`Backlog::measure`], but what has been delivered does not count as needed.
@@ -151,7 +153,7 @@ impl Backlog<'_> {
         to: DestinationRef<'_>,
     ) -> Result<VecDeque<FrameGroup>, ReadError> {
         let mut groups = self.measure(store, config, to)?;
-        let runs = self.progress(store);
+        let runs = self.progress(store)?;
         let routing = to.routing();
         for group in &mut groups {
             let undelivered = runs.iter().map(|run| group.undelivered_bytes(run, &routing));

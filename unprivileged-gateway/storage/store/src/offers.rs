@@ -4,6 +4,7 @@
 //! counter that went back to a saved value would look like a reset.
 
 use crate::Store;
+use crate::saved_state::read_at_start;
 use config::{Config, RemoteWrite};
 use metrics::offer::Table;
 use parking_lot::Mutex;
@@ -37,7 +38,8 @@ impl Offers {
     pub fn table(&self, name: &str) -> SharedTable {
         let mut tables = self.tables.lock();
         let offered = tables.entry(name.to_owned()).or_insert_with(|| {
-            let saved = self.store.directory().volume().disk("").read_file(&file_name(name)).ok();
+            let file = file_name(name);
+            let saved = read_at_start(&file, || self.store.directory().volume().disk("").read_file(&file));
             let table = saved.and_then(|bytes| Table::decode(&bytes)).unwrap_or_default();
             Offered { table: Arc::new(Mutex::new(table)), writer: None }
         });

@@ -22,6 +22,12 @@ pub enum ReadError {
     Log { log: String, source: std::io::Error },
 }
 
+impl ReadError {
+    pub fn of_quarantine(source: std::io::Error) -> ReadError {
+        ReadError::Log { log: QUARANTINE.to_owned(), source }
+    }
+}
+
 #[derive(Debug, thiserror::Error)]
 pub enum ForgetError {
     #[error("{destination} is not registered in any WAL; registered destinations: {known}")]
@@ -51,7 +57,7 @@ pub fn is_configured(config: &Config, log: &str, id: &DestinationId) -> bool {
 }
 
 impl Store {
-    fn open_logs(&self) -> impl Iterator<Item = &Log> {
+    pub(crate) fn open_logs(&self) -> impl Iterator<Item = &Log> {
         self.logs().map(|l| &l.log).chain([self.quarantine().log()])
     }
 
@@ -72,8 +78,7 @@ impl Store {
     }
 
     pub fn quarantine_view(&self) -> Result<LogView, ReadError> {
-        let source = |source| ReadError::Log { log: QUARANTINE.to_owned(), source };
-        LogView::live(self.quarantine().log()).map_err(source)
+        LogView::live(self.quarantine().log()).map_err(ReadError::of_quarantine)
     }
 
     /// Drops a destination's backlog from every WAL for which it is no longer configured, and syncs the change.

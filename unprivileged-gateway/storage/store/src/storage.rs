@@ -51,10 +51,7 @@ impl Storage {
     }
 
     fn restore(store: &Store, config: &Config) -> Result<Storage, StoreError> {
-        let derived = match Derived::open(store, config) {
-            Ok(derived) => Arc::new(derived),
-            Err(source) => return Err(StoreError::Io { path: store.0.path.clone(), source }),
-        };
+        let derived = Arc::new(Derived::open(store, config));
         let releases = Arc::new(Releases::open(store));
         let storage = Storage {
             store: store.clone(),
@@ -66,7 +63,9 @@ impl Storage {
         };
 
         storage.open_signals(config)?;
-        storage.derived.replay();
+        let replayed = storage.derived.replay();
+        replayed
+            .map_err(|error| StoreError::Io { path: store.0.path.clone(), source: std::io::Error::other(error) })?;
         storage.derived.resume(store.telemetry().clock().now_ms());
         storage.reconfigure(config);
         store.save_clock();
@@ -82,6 +81,7 @@ impl Storage {
     /// Opens the WALs that an earlier configuration has left on the disk, so that their backlogs can be handed over.
     pub fn open_unserved(&self, config: &Config) -> Result<(), StoreError> {
         let directories = self.store.directory().volume().directories("");
+        let directories = directories.map_err(|source| StoreError::Io { path: self.store.0.path.clone(), source })?;
         self.open_where(config, &|signal| directories.iter().any(|name| name == signal.name()))?;
         self.reconfigure(config);
         Ok(())

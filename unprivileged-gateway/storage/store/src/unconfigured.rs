@@ -5,6 +5,7 @@
 //! disk anyway. With `storage.reroute_backlog`, a destination that replaces it takes over its backlog instead.
 
 use crate::ledger::{Counts, CursorStep, NOT_CONFIGURED, Outcome};
+use crate::saved_state::read_at_start;
 use crate::{Role, SignalLog, Store};
 use config::DestinationKind;
 use model::signal::Signal;
@@ -119,14 +120,14 @@ impl SignalLog {
     }
 }
 
-impl Store {
-    /// Returns the destinations of the last configuration, unless an earlier version or a new directory has none.
-    pub(crate) fn previous_destinations(&self) -> Option<BTreeSet<String>> {
-        let file = self.directory().volume().disk("").read_file(CONFIGURED_FILE).ok()?;
-        let names: BTreeSet<String> = String::from_utf8(file).ok()?.lines().map(str::to_owned).collect();
-        if names.is_empty() { None } else { Some(names) }
-    }
+/// Returns the names that [`Store::save_destinations`] has saved, if there are any.
+pub(crate) fn read_destinations(directory: &wal::Directory) -> Option<BTreeSet<String>> {
+    let file = read_at_start(CONFIGURED_FILE, || directory.volume().disk("").read_file(CONFIGURED_FILE))?;
+    let names: BTreeSet<String> = String::from_utf8(file).ok()?.lines().map(str::to_owned).collect();
+    if names.is_empty() { None } else { Some(names) }
+}
 
+impl Store {
     /// Saves the names of the configured destinations if they differ from `previous`.
     pub(crate) fn save_destinations(&self, previous: Option<&BTreeSet<String>>) {
         let mut names = BTreeSet::new();
@@ -138,11 +139,13 @@ impl Store {
         }
 
         // Without the file, records are sent twice at worst, so it is not synced.
-        let text = Vec::from_iter(names).join("\n");
+        let text = Vec::from_iter(names.clone()).join("\n");
         let disk = self.directory().volume().disk("");
         if let Err(error) = disk.replace_file(CONFIGURED_FILE, text.as_bytes(), Durability::Cached) {
-            tracing::debug!(%error, "cannot write {CONFIGURED_FILE}");
+            // The next reload tries again.
+            return tracing::debug!(%error, "cannot write {CONFIGURED_FILE}");
         }
+        *self.0.previous_destinations.lock() = if names.is_empty() { None } else { Some(names) };
     }
 
     /// Shortens the backlogs of a signal's unconfigured destinations if its WAL is at the fill level `fill`.

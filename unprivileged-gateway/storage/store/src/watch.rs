@@ -1,5 +1,5 @@
-//! A task that limits the backlogs, logs the destinations' state, counts the quarantine and checks the free space of
-//! the disk, once per second.
+//! A task that limits the backlogs, logs the destinations' state, counts the quarantine and checks the disk for
+//! free space, failed reads and commits that hang, once per second.
 //!
 //! `at_most` applies to all signals and shards of a destination together, and the oldest records of them all are
 //! dropped first. It counts only what the destination has to get ([`needed`]). `max_age` counts from the time at which
@@ -17,6 +17,8 @@ use tokio_util::sync::CancellationToken;
 use wal::{DestinationId, Log};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A longer pause between checks does not count as time in which a sector has failed.
+const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// From this fill level on, cursors are saved without the delay that `node.max_delay` allows.
 const SAVE_CURSORS_FROM: f64 = 0.75;
 /// A file system is short of space if less than its size divided by this is free. A kubelet evicts pods below 15 %.
@@ -26,6 +28,38 @@ const RETAINED_DIVISOR: u64 = 4;
 
 /// Runs until `stopped` is cancelled.
 pub async fn watch(releases: Arc<Releases>, config: Arc<ArcSwap<Config>>, stopped: CancellationToken) {
+    let store = releases.store().clone();
+    tokio::join!(check_backlogs(releases, config, &stopped), check_for_hangs(&store, &stopped));
+}
+
+/// This has a loop of its own, because the other checks wait for the disk.
+async fn check_for_hangs(store: &Store, stopped: &CancellationToken) {
+    while !stopped.is_cancelled() {
+        store.check_for_hangs();
+        stopped.run_until_cancelled(store.schedule().next_check(CHECK_INTERVAL)).await;
+    }
+}
+
+impl Store {
+    /// Closes the intake of each WAL whose commit hangs. It never waits for the disk.
+    pub fn check_for_hangs(&self) {
+        for log in self.open_logs() {
+            log.check_for_hang(telemetry::now());
+        }
+    }
+
+    /// Reads the sectors again that have failed, and gives up those that keep failing. It blocks.
+    fn retry_failed_reads(&self) {
+        let mut retried_at = self.0.reads_retried_at.lock();
+        let elapsed = telemetry::now().saturating_duration_since(*retried_at).min(CHECK_INTERVAL_MAX);
+        *retried_at = telemetry::now();
+        for log in self.open_logs() {
+            log.retry_failed_reads(elapsed);
+        }
+    }
+}
+
+async fn check_backlogs(releases: Arc<Releases>, config: Arc<ArcSwap<Config>>, stopped: &CancellationToken) {
     let store = releases.store();
     let mut refusing = [false; Signal::ALL.len()];
     let schedule = store.schedule().clone();
@@ -115,6 +149,7 @@ fn retention_limit(free: u64, size: u64) -> u64 {
 pub fn check_destinations(releases: &Arc<Releases>, config: &Config) {
     let store = releases.store();
     let now = telemetry::now();
+    store.retry_failed_reads();
     store.save_clock();
     limit_backlogs(store, config);
     for (name, to) in config.send.all() {
@@ -169,7 +204,7 @@ fn limit_size(store: &Store, config: &Config, id: &DestinationId, to: Destinatio
     }
 
     let starts: Vec<(&Log, u64)> = backlogs.iter().map(|backlog| (&backlog.shard.log, backlog.start())).collect();
-    let is_overtaken = || backlogs.iter().any(|backlog| !backlog.progress(store).is_empty());
+    let is_overtaken = || backlogs.iter().any(|backlog| !backlog.progress(store).is_ok_and(|runs| runs.is_empty()));
     // If the destination skips some records, or has already got some, the size in the WAL overstates its backlog.
     let floors = if needed::is_selective(config, to) || is_overtaken() {
         needed::keep_newest(store, config, to, &backlogs, at_most)

@@ -174,6 +174,9 @@ impl Inner {
         {
             return Err(Refused::Closed { log: self.name.clone(), why: why.clone() });
         }
+        if let Some(why) = self.committer.hang_reason() {
+            return Err(Refused::Closed { log: self.name.clone(), why });
+        }
         // This is checked under the intake's lock, which `close` also holds while it refuses frames, so no refusal is
         // missed.
         if frame.after > 0 && self.visible.lock().has_refused(frame.after) {

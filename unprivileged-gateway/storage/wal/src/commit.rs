@@ -575,8 +575,9 @@ impl Log {
         written.map(drop)
     }
 
-    /// Whether commits can currently be written to the disk.
+    /// Whether commits can currently be written to the disk. It does not wait for a commit that is running.
     pub fn is_writable(&self) -> bool {
-        self.0.committer.lock().write_error.is_none()
+        let intake = self.0.intake.lock();
+        intake.closed.is_none() || intake.lacks_only_reserve
     }
 }

@@ -61,6 +61,13 @@ impl Log {
         }
     }
 
+    /// Registers a destination although it is registered already, as version 0.6.0 did after a failed read.
+    #[cfg(feature = "testing")]
+    pub fn register_duplicate(&self, destination: &Destination, now: u64) {
+        let configured = true;
+        self.0.add(&mut self.0.committer.lock(), destination, now, configured);
+    }
+
     /// Inherits the destinations of another node whose frames are about to arrive, and syncs them.
     pub fn adopt(&self, ids: &[DestinationId], now: u64) -> Result<(), CommitFailed> {
         if ids.iter().all(|id| self.cursor(id).is_some()) {

@@ -31,8 +31,8 @@ pub enum DirectoryError {
         holder_pid: Option<u32>,
     },
     /// The directory cannot be created or written.
-    #[error("cannot write to storage directory {}: {source}; check its owner and permissions, or choose another \
-        storage.path", path.display())]
+    #[error("cannot write to storage directory {}: {source}; check the disk and the directory's owner and \
+        permissions, or choose another storage.path", path.display())]
     Unwritable {
         /// The directory, or a file in it.
         path: PathBuf,

@@ -39,6 +39,10 @@ pub trait Disk: Send + Sync + 'static {
 pub trait DiskFile: Send + Sync {
     /// Fills `into`, or reads fewer bytes at the end of the file.
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<usize>;
+    /// Whether the block at an aligned offset exists and can be read, even without the page cache.
+    fn can_read_from_device(&self, offset: u64) -> bool {
+        matches!(self.read_at(&mut [0; BLOCK_BYTES], offset), Ok(1..))
+    }
     /// Announces that a range will be read soon, without waiting for it.
     fn read_ahead(&self, _: Range<u64>) {}
     /// Writes all bytes. After an error, an unknown part of them has been written.
@@ -191,6 +195,21 @@ impl DiskFile for RealFile {
         }
         self.read_pages.lock().add(&self.file, offset..offset + done as u64);
         Ok(done)
+    }
+
+    fn can_read_from_device(&self, offset: u64) -> bool {
+        #[repr(align(4096))]
+        struct Block([u8; BLOCK_BYTES]);
+
+        let Block(block) = &mut Block([0; BLOCK_BYTES]);
+        // A file system without direct I/O refuses the flag or the read, and is then read through the page cache.
+        let _ = fcntl(&self.file, FcntlArg::F_SETFL(OFlag::O_DIRECT));
+        let direct = self.file.read_at(block, offset);
+        let _ = fcntl(&self.file, FcntlArg::F_SETFL(OFlag::empty()));
+        match direct {
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => matches!(self.read_at(block, offset), Ok(1..)),
+            direct => matches!(direct, Ok(1..)),
+        }
     }
 
     fn read_ahead(&self, range: Range<u64>) {

@@ -8,7 +8,8 @@ use crate::index::Index;
 use crate::log::Log;
 use crate::record::{Header, kind};
 use crate::scan::{ScanStep, Scanner};
-use crate::segment::{self, Segment};
+use crate::segment::Segment;
+use std::io;
 use std::sync::Arc;
 
 impl Index {
@@ -34,8 +35,8 @@ impl Index {
                 if has_walked {
                     remaining += 1;
                 } else {
-                    self.walk(log, &name, segment, nonce);
-                    has_walked = true;
+                    // A segment that cannot be read is tried again by the next update.
+                    has_walked = self.walk(log, &name, segment, nonce).is_ok();
                 }
             }
         }
@@ -43,12 +44,11 @@ impl Index {
     }
 
     /// Indexes a segment by reading all of it.
-    fn walk(&self, log: &Log, name: &str, s: &Segment, nonce: u64) {
-        let Ok(file) = log.0.disk.open(&segment::name(s.n)) else { return };
-        let mut scanner = Scanner::new(file, s.n, nonce, s.data_at, s.end);
+    fn walk(&self, log: &Log, name: &str, s: &Segment, nonce: u64) -> io::Result<()> {
+        let mut scanner = Scanner::new(log.0.files.open(s.n)?, nonce, s.data_at, s.end);
         let mut points: Vec<FramePosition> = Vec::new();
         loop {
-            match scanner.next() {
+            match scanner.next()? {
                 ScanStep::End => break,
                 ScanStep::Record(r) if r.header.kind == kind::FRAME => add_point(&mut points, r.at, &r.header),
                 ScanStep::Record(_) | ScanStep::Marker(_) | ScanStep::Bad { .. } => {}
@@ -56,6 +56,7 @@ impl Index {
         }
         self.write_points(name, s, nonce, &points);
         self.set_walked(name, s.n, nonce);
+        Ok(())
     }
 }
 

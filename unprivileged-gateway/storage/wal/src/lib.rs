@@ -13,6 +13,7 @@
 //! | syncing and acknowledging | `commit` ([`Synced`]) |
 //! | destinations, cursors, reading | `destinations`, `state`, `reader`, `visible` |
 //! | recovery | `recover`, `open` |
+//! | reads that fail, and commits that hang | `bad_sectors`, `hang` |
 //! | disk space | `space`, `delete`, `full_disk` |
 //! | limits of a backlog's size and age | `cutoff` ([`keep_newest`]) |
 //! | several WALs of one signal | `shard`, `merged_reader` ([`MergedReader`]) |
@@ -29,6 +30,7 @@
 //! - `full_disk.rs` handles a full disk, `cutoff.rs` applies `at_most`, and `delete.rs` deletes segments.
 
 mod append;
+mod bad_sectors;
 mod commit;
 mod cutoff;
 mod delete;
@@ -39,6 +41,7 @@ mod frame;
 mod full_disk;
 mod group;
 mod hand_over;
+mod hang;
 mod index;
 mod indexer;
 pub mod inspect;
@@ -69,6 +72,7 @@ mod volume;
 mod wire;
 
 pub use append::{Appended, NewFrame, PENDING_BYTES_MAX, Refused};
+pub use bad_sectors::{GIVE_UP_AFTER, may_be_temporary};
 pub use commit::{CommitFailed, Synced};
 pub use cutoff::keep_newest;
 pub use destinations::Registration;
@@ -78,6 +82,7 @@ pub use frame::{Frame, Location};
 pub use hand_over::{
     CursorAdvance, DESTINATIONS_MAX, EpochRange, HandOverItem, HandOverReader, InvalidAck, UNACKED_MAX,
 };
+pub use hang::HANG_AFTER;
 pub use index::Index;
 pub use log::{EarliestTime, Log, LogOptions, Outcome, PendingBytes, ROLL_AGE_NS, RecentFrames, TAIL_BYTES};
 pub use merged_reader::{MergedItem, MergedReader};
@@ -92,4 +97,4 @@ pub use shard::{shard_name, split_shard_name};
 pub use space::{Level, Pressure, QUARANTINE, Space};
 pub use state::{Cursor, Destination, DestinationId, DroppedBacklog, OnRemove, StartAt};
 pub use stats::{DestinationStats, Stats, Waiting};
-pub use volume::{Durability, Volume};
+pub use volume::{Durability, Volume, if_present};

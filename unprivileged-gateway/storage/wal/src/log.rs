@@ -11,8 +11,10 @@
 //! To *roll* is to begin a new segment. The *reserve* is a file that is deleted on a full disk, so that cursors can
 //! still be written.
 
+use crate::bad_sectors::SegmentFiles;
 use crate::disk::{Disk, DiskFile};
 use crate::group::{CommitGroup, RunningTotals, SegmentRef};
+use crate::hang::WatchedMutex;
 use crate::origin::{Epoch, NodeId, Watermarks};
 use crate::space::Space;
 use crate::state::{Cursor, DestinationId, EVICTABLE_KIND, RegisteredDestination};
@@ -24,6 +26,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::*;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::{Duration, Instant};
 
 /// The default of [`LogOptions::roll_age_ns`].
 pub const ROLL_AGE_NS: u64 = 60 * 1_000_000_000;
@@ -126,6 +129,7 @@ pub struct Log(pub(crate) Arc<Inner>);
 
 pub(crate) struct Inner {
     pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) files: Arc<SegmentFiles>,
     pub(crate) name: String,
     pub(crate) node: NodeId,
     pub(crate) epoch: Epoch,
@@ -140,7 +144,7 @@ pub(crate) struct Inner {
     pub(crate) is_held_by_pin: AtomicBool,
     pub(crate) earliest_time: Option<EarliestTime>,
     pub(crate) payload_max: usize,
-    pub(crate) committer: Mutex<Committer>,
+    pub(crate) committer: WatchedMutex<Committer>,
     pub(crate) intake: Mutex<AppendState>,
     pub(crate) registry: Mutex<Registry>,
     pub(crate) visible: Mutex<VisibleState>,
@@ -330,7 +334,19 @@ impl Log {
     }
 
     pub fn is_closed(&self) -> bool {
-        self.0.visible.lock().closed.is_some()
+        self.0.visible.lock().closed.is_some() || self.0.committer.hang_reason().is_some()
+    }
+
+    /// Closes the intake if earlier calls have found the same commit running for [`crate::HANG_AFTER`]. Call it every
+    /// few seconds. It never waits for the disk.
+    pub fn check_for_hang(&self, now: Instant) {
+        self.0.committer.check(self.name(), now);
+    }
+
+    /// Reads the sectors again that have failed, and gives up those that have done so for [`crate::GIVE_UP_AFTER`].
+    /// `elapsed` is the time since the previous call. It blocks on the disk, and calls must not overlap.
+    pub fn retry_failed_reads(&self, elapsed: Duration) {
+        self.0.retry_failed_reads(elapsed);
     }
 
     /// Moves a cursor in memory; the next commit writes it. `seq` is the lowest unfinished sequence number, and `items`
@@ -399,7 +415,7 @@ impl Log {
             synced_seq: visible.totals.next_seq,
             items: visible.totals.items,
             oldest_seq: visible.segments.first().map_or(next_seq, |s| s.first_seq),
-            closed: visible.closed.clone(),
+            closed: visible.closed.clone().or_else(|| inner.committer.hang_reason()),
             damage: visible.damage.clone(),
             destinations,
             pressure: inner.space.pressure(&inner.name),
@@ -412,6 +428,15 @@ impl Log {
 }
 
 impl Inner {
+    /// Returns whether a sector has failed again although the disk works.
+    pub(crate) fn retry_failed_reads(&self, elapsed: Duration) -> bool {
+        let retried = self.files.retry(elapsed);
+        if retried.given_up > 0 {
+            *self.visible.lock().damage.entry("sectors").or_default() += retried.given_up;
+        }
+        retried.has_bad_sector
+    }
+
     /// Returns the time up to which a stored time is at least `age_ns` old.
     pub(crate) fn aged_until(&self, age_ns: u64, now: u64) -> u64 {
         self.earliest_time.as_ref().map_or(now.saturating_sub(age_ns), |earliest| earliest(age_ns))

@@ -9,9 +9,11 @@
 //! later version has written one of its segments; it is then only read. The *reserve* is a file that is deleted on a
 //! full disk, so that cursors can still be written. The intake is closed without it.
 
+use crate::bad_sectors::{SegmentFiles, may_be_temporary};
 use crate::commit::{AbortOnPanic, is_full, segment_header};
 use crate::disk::{Disk, DiskFile};
 use crate::group::{CommitGroup, RunningTotals, SegmentRef};
+use crate::hang::WatchedMutex;
 use crate::log::{AppendState, Committer, Inner, Log, LogOptions, Registry};
 use crate::record::{self, Header, PAYLOAD_BYTES_MAX, kind};
 use crate::recover::{self, COPY_BYTES, RecoveredLog, Recovery, SeqRange, StateFound, TEMPORARY, UnsyncedRecord};
@@ -21,19 +23,25 @@ use crate::state::{LiveState, oldest_needed};
 use crate::visible::VisibleState;
 use bytes::BytesMut;
 use parking_lot::Mutex;
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::*;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Duration;
 
 /// How often a recovery is repeated if a record of its tail can no longer be read for the copy.
 const RECOVERY_RETRIES: u32 = 2;
+/// The pause between attempts to open a WAL that cannot be read.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The time for which [`Log::open_patiently`] waits for a disk that cannot be read at all.
+const DISK_WAIT: Duration = Duration::from_secs(30);
 const NO_RESERVE: &str = "the disk is full, so the reserve cannot be allocated";
 
 /// The reason why a WAL cannot be opened. A WAL on a failing disk does open, with its intake closed.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The directory cannot be listed, or a segment cannot be opened.
+    /// The directory cannot be listed, or a segment cannot be opened or read.
     #[error("cannot read the {log} WAL: {source}; check the disk and the permissions of the WAL's directory")]
     Unreadable { log: String, source: std::io::Error },
 }
@@ -54,10 +62,11 @@ impl From<io::Error> for Unwritable {
     }
 }
 
-/// Creates an empty WAL from the options and fills it by recovery.
-fn open(disk: Arc<dyn Disk>, options: LogOptions, now: u64) -> io::Result<(Log, Recovery)> {
+/// Creates an empty WAL from the options, which recovery then fills.
+fn empty(disk: Arc<dyn Disk>, options: LogOptions, now: u64) -> Inner {
     let capacity = usize::try_from(options.space.capacity(&options.name)).unwrap_or(usize::MAX);
-    let inner = Inner {
+    Inner {
+        files: SegmentFiles::new(disk.clone()),
         disk,
         node: options.node,
         epoch: options.epoch,
@@ -72,7 +81,7 @@ fn open(disk: Arc<dyn Disk>, options: LogOptions, now: u64) -> io::Result<(Log, 
         earliest_time: options.earliest_time,
         read_bytes: AtomicU64::new(0),
         payload_max: PAYLOAD_BYTES_MAX.min(capacity / 2),
-        committer: Mutex::new(Committer {
+        committer: WatchedMutex::new(Committer {
             nonce: options.nonce,
             file: None,
             place: SegmentRef::default(),
@@ -109,19 +118,44 @@ fn open(disk: Arc<dyn Disk>, options: LogOptions, now: u64) -> io::Result<(Log, 
         out_of_space: AtomicBool::new(false),
         space: options.space,
         name: options.name,
-    };
-    let mut committer = inner.committer.lock();
-    let recovery = inner.restart(&mut committer, now)?;
-    drop(committer);
-    Ok((Log(Arc::new(inner)), recovery))
+    }
 }
 
 impl Log {
     /// Recovers the WAL, copies the tail and starts a segment. If the disk cannot be written, the WAL opens with its
-    /// intake closed; its frames can still be read, sent and deleted.
+    /// intake closed; its frames can still be read, sent and deleted. It fails at once if the disk cannot be read.
     pub fn open(disk: Arc<dyn Disk>, options: LogOptions, now: u64) -> Result<(Log, Recovery), OpenError> {
-        let log = options.name.clone();
-        open(disk, options, now).map_err(|source| OpenError::Unreadable { log, source })
+        let inner = empty(disk, options, now);
+        let recovery = inner.recover_at_start(now);
+        inner.into_log(recovery)
+    }
+
+    /// Like [`Log::open`], but waits for a disk that fails its reads, and until a bad sector is given up. `sleep` must
+    /// return after the time that it is given.
+    pub fn open_patiently(
+        disk: Arc<dyn Disk>,
+        options: LogOptions,
+        now: u64,
+        sleep: impl Fn(Duration),
+    ) -> Result<(Log, Recovery), OpenError> {
+        let inner = empty(disk, options, now);
+        let mut recovery = inner.recover_at_start(now);
+        if let Err(error) = &recovery
+            && may_be_temporary(error)
+        {
+            tracing::warn!(log = inner.name, %error, "cannot read the WAL; the start waits for the disk");
+        }
+
+        let mut disk_failed_for = Duration::ZERO;
+        while recovery.as_ref().is_err_and(may_be_temporary) && disk_failed_for < DISK_WAIT {
+            sleep(RETRY_PAUSE);
+            let has_bad_sector = inner.retry_failed_reads(RETRY_PAUSE);
+            if !has_bad_sector {
+                disk_failed_for += RETRY_PAUSE;
+            }
+            recovery = inner.recover_at_start(now);
+        }
+        inner.into_log(recovery)
     }
 
     /// Runs recovery again after a disk failure, keeping the destinations and cursors in memory. Refused sequence
@@ -149,6 +183,18 @@ impl Log {
 }
 
 impl Inner {
+    fn recover_at_start(&self, now: u64) -> io::Result<Recovery> {
+        let is_first_open = true;
+        self.recover_and_begin(&mut self.committer.lock(), is_first_open, RECOVERY_RETRIES, now)
+    }
+
+    fn into_log(self, recovery: io::Result<Recovery>) -> Result<(Log, Recovery), OpenError> {
+        match recovery {
+            Ok(recovery) => Ok((Log(Arc::new(self)), recovery)),
+            Err(source) => Err(OpenError::Unreadable { log: self.name, source }),
+        }
+    }
+
     /// Runs recovery and begins a segment. If that cannot be written, the report says why the intake is closed.
     pub(crate) fn restart(&self, committer: &mut Committer, now: u64) -> io::Result<Recovery> {
         // Segments are numbered from 1, so this means that the process has not yet found or created any.
@@ -163,7 +209,7 @@ impl Inner {
         retries: u32,
         now: u64,
     ) -> io::Result<Recovery> {
-        let mut recovered = recover::run(&*self.disk)?;
+        let mut recovered = recover::run(&self.files)?;
         let mut report = recovered.report.clone();
         committer.note_recovered(&recovered);
         if is_first_open {
@@ -243,6 +289,27 @@ impl Inner {
         let registry = self.registry.lock();
         state.destinations.retain(|uid, _| registry.leaving.iter().all(|destination| destination.uid != *uid));
         state.destinations.extend(registry.by_uid.clone());
+        self.remove_duplicate_destinations(state, &registry);
+    }
+
+    /// Keeps one registration of each destination. Version 0.6.0 has added a second one if it could not read the first
+    /// at a start, and then moved only one of the two cursors.
+    fn remove_duplicate_destinations(&self, state: &mut LiveState, registry: &Registry) {
+        // A registration that is in use stays. Otherwise the earlier cursor does, which may repeat records but loses
+        // none.
+        let mut all: Vec<_> = state.destinations.values().cloned().collect();
+        all.sort_by_key(|destination| (!registry.by_uid.contains_key(&destination.uid), destination.cursor.seq));
+
+        let mut kept = BTreeSet::new();
+        for destination in all {
+            if !kept.insert(destination.id()) {
+                state.destinations.remove(&destination.uid);
+                tracing::warn!(
+                    log = self.name, destination = %destination.id(),
+                    "the destination was registered twice; one is removed, and some records may be sent again"
+                );
+            }
+        }
     }
 
     /// Creates the segment that follows a recovery. On a full disk it frees space and retries once.

@@ -1,8 +1,8 @@
 //! Reads a WAL. Recent frames come from memory without a copy, and older ones from the disk with checksum verification.
 //!
-//! A reader sees nothing past the synced end, reads each sequence number once, and never stops at damage. Unreadable
-//! frames are returned as a range before the frames that follow them. Limitation: a returned payload keeps its whole
-//! group in memory.
+//! A reader sees nothing past the synced end, reads each sequence number once, and never stops at damage. Damaged
+//! frames are returned as a range before the frames that follow them. A failed read is an error and skips nothing.
+//! Limitation: a returned payload keeps its whole group in memory.
 //!
 //! A *group* holds the records of one commit. A *hole* is a range of frames that cannot be read. `items` are telemetry
 //! records, and each frame states how many came before it. So if the frames read so far end at record 100, and the next
@@ -11,7 +11,6 @@
 //! A read repeats two steps until its batch is full: it chooses the group or segment that has the next frame, and adds
 //! frames from there. A hole ends a batch that already has frames, and the next batch begins by reporting it.
 
-use crate::disk::DiskFile;
 use crate::frame::{Frame, Location};
 use crate::group::{FramePosition, RunningTotals};
 use crate::log::{Inner, Log};
@@ -20,7 +19,7 @@ use crate::scan::{ScanStep, ScannedRecord, Scanner};
 use crate::segment::{self, Segment};
 use crate::state::{Cursor, oldest_needed};
 use crate::visible::{SyncedGroup, VisibleState, frames_from};
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -51,14 +50,13 @@ pub struct ReadBatch {
     pub skipped: Vec<Skipped>,
 }
 
-/// A segment could not be opened. The position is unchanged, so the read can be retried.
+/// A file could not be opened or read. The position is unchanged, so the read can be retried.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot open segment {segment} of the {log} WAL: {source}")]
+#[error("cannot read the file {file} of the {log} WAL: {source}")]
 pub struct ReadError {
     pub log: String,
-    /// The file name.
-    pub segment: String,
-    pub source: std::io::Error,
+    pub file: String,
+    pub source: io::Error,
 }
 
 /// Reads a WAL from a sequence number on. It is cheap to create, and holds one file handle while it reads from disk.
@@ -88,7 +86,6 @@ pub struct Reader {
 struct OpenSegment {
     segment: u64,
     scanner: Scanner,
-    file: Arc<dyn DiskFile>,
     nonce: u64,
 }
 
@@ -196,7 +193,7 @@ impl Reader {
                     self.tried.push(position.segment);
                     return Ok(Progress::Continue);
                 }
-                Ok(self.walk_disk(&position, batch, bytes_left))
+                self.walk_disk(&position, batch, bytes_left).map_err(|error| self.failure(position.segment, error))
             }
         }
     }
@@ -328,8 +325,8 @@ impl Reader {
         let mut open = match self.open(segment, nonce, at, end) {
             Ok(open) => open,
             // The segment was deleted after the table was read.
-            Err(error) if error.source.kind() == ErrorKind::NotFound => return Ok(false),
-            Err(error) => return Err(error),
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
+            Err(error) => return Err(self.failure(segment, error)),
         };
         self.tried.push(segment);
         let start = known.or_else(|| self.seek_by_index(&mut open));
@@ -343,13 +340,18 @@ impl Reader {
     }
 
     /// Adds frames of the open segment to the batch.
-    fn walk_disk(&mut self, position: &DiskPosition, batch: &mut ReadBatch, bytes_left: &mut usize) -> Progress {
+    fn walk_disk(
+        &mut self,
+        position: &DiskPosition,
+        batch: &mut ReadBatch,
+        bytes_left: &mut usize,
+    ) -> io::Result<Progress> {
         let &DiskPosition { segment, end, .. } = position;
         // The positions before the first and after the last frame are remembered, because a cursor may stop there.
         let mut first = None;
         let mut last = None;
         while *bytes_left > 0 {
-            let Some(record) = self.next_disk_frame(end) else { break };
+            let Some(record) = self.next_disk_frame(end)? else { break };
             if record.header.seq < self.next_seq {
                 // The frame was already read, or is below the requested position.
                 let items_after = position_after(&record.header).items_before;
@@ -358,7 +360,7 @@ impl Reader {
             }
             if self.waits_for_next_batch(&record.header, batch) {
                 self.deferred = Some(record);
-                return Progress::EndBatch;
+                return Ok(Progress::EndBatch);
             }
             self.move_to(RunningTotals::before(&record.header), batch);
 
@@ -376,7 +378,7 @@ impl Reader {
                 visible.remember_position(position);
             }
         }
-        Progress::Continue
+        Ok(Progress::Continue)
     }
 
     /// Queries the index for a nearer position, and uses it only if the frame is there.
@@ -386,7 +388,8 @@ impl Reader {
         if position.offset >= open.scanner.end {
             return None;
         }
-        if !open.scanner.is_frame_at(position.offset, position.seq) {
+        // After a failed read the scan begins at an earlier position, and meets the error itself.
+        if !open.scanner.is_frame_at(position.offset, position.seq).ok()? {
             index.discard("an indexed offset does not hold the expected frame");
             return None;
         }
@@ -394,31 +397,26 @@ impl Reader {
         Some(position)
     }
 
-    fn open(&self, segment: u64, nonce: u64, at: u64, end: u64) -> Result<OpenSegment, ReadError> {
-        let name = segment::name(segment);
-        let file = self.inner.disk.open(&name).map_err(|source| ReadError {
-            log: self.inner.name.clone(),
-            segment: name.clone(),
-            source,
-        })?;
-        let scanner = Scanner::new(file.clone(), segment, nonce, at, end);
-        Ok(OpenSegment { segment, scanner, file, nonce })
+    fn open(&self, segment: u64, nonce: u64, at: u64, end: u64) -> io::Result<OpenSegment> {
+        let scanner = Scanner::new(self.inner.files.open(segment)?, nonce, at, end);
+        Ok(OpenSegment { segment, scanner, nonce })
+    }
+
+    fn failure(&self, segment: u64, source: io::Error) -> ReadError {
+        ReadError { log: self.inner.name.clone(), file: segment::name(segment), source }
     }
 
     /// Returns the next intact frame of the open segment, or `None` at its end.
-    fn next_disk_frame(&mut self, end: u64) -> Option<Box<ScannedRecord>> {
+    fn next_disk_frame(&mut self, end: u64) -> io::Result<Option<Box<ScannedRecord>>> {
         if let Some(deferred) = self.deferred.take() {
-            return Some(deferred);
+            return Ok(Some(deferred));
         }
-        let open = self.open_segment.as_mut()?;
-        // The segment has grown since the scanner was created.
-        if open.scanner.end < end {
-            open.scanner = Scanner::new(open.file.clone(), open.segment, open.nonce, open.scanner.at, end);
-        }
+        let Some(open) = &mut self.open_segment else { return Ok(None) };
+        open.scanner.extend_to(end);
         loop {
-            match open.scanner.next() {
-                ScanStep::End => return None,
-                ScanStep::Record(record) if record.header.kind == kind::FRAME => return Some(record),
+            match open.scanner.next()? {
+                ScanStep::End => return Ok(None),
+                ScanStep::Record(record) if record.header.kind == kind::FRAME => return Ok(Some(record)),
                 ScanStep::Record(_) | ScanStep::Marker(_) => {}
                 ScanStep::Bad { .. } => {
                     self.skipped_unreadable = true;

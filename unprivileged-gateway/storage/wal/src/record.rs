@@ -18,7 +18,7 @@ const PAYLOAD_CRC_AT: usize = 96;
 const HEADER_CRC_AT: usize = 100;
 /// The size of a sync marker.
 pub(crate) const MARKER_BYTES: usize = 80;
-/// The maximum distance between sync markers. It bounds the loss after damage.
+/// The maximum distance between sync markers. Each repeats the nonce, in case the segment's header is lost.
 pub(crate) const MARKER_EVERY_BYTES: u64 = 64 * 1024;
 /// The maximum payload of one record. A greater length is treated as damage, and no memory is allocated for it.
 pub const PAYLOAD_BYTES_MAX: usize = 64 * 1024 * 1024;

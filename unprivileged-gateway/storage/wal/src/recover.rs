@@ -4,7 +4,7 @@
 //! frames and state records after it. A hole below a recorded synced offset is damage. The bytes above the last such
 //! offset are the tail, which no reader may see before it has been copied and synced again. Only the last segment is
 //! read, so the time of a restart does not depend on the backlog. Limitation: damage in older segments is found only
-//! when they are read.
+//! when they are read. A failed read ends the recovery with an error, because the state would otherwise be a guess.
 //!
 //! The *base* is the segment with the newest intact snapshot. A segment's *stated* end is the one that a later segment
 //! records for it. A *hole* is a range of unreadable bytes; its frames count as *torn* if it is in the tail.
@@ -15,7 +15,7 @@
 //! was synced up to 2,000 when it was written. The last two records are then the tail. A hole at 1,000 would be damage,
 //! and one at 2,000 would be torn.
 
-use crate::disk::{Disk, DiskFile};
+use crate::bad_sectors::{SegmentFiles, SegmentHandle};
 use crate::group::{FramePosition, POINT_EVERY_BYTES, RunningTotals};
 use crate::origin::ReceivedRange;
 use crate::progress_marker::apply_markers;
@@ -83,7 +83,7 @@ pub struct Recovery {
 pub(crate) struct UnsyncedRecord {
     pub(crate) segment: u64,
     nonce: u64,
-    pub(crate) file: Arc<dyn DiskFile>,
+    file: SegmentHandle,
     pub(crate) at: u64,
     pub(crate) header: Header,
     /// The source range that the record covers. It counts once the record is known to be synced, or has been copied.
@@ -92,11 +92,11 @@ pub(crate) struct UnsyncedRecord {
 
 impl UnsyncedRecord {
     /// Reads the record again. Its checksums are verified, because a copy gets new ones, which would hide any damage.
-    /// Fails with `InvalidData` if it is no longer intact.
+    /// Fails with `InvalidData` if it is no longer intact, or cannot be read.
     pub(crate) fn read(&self) -> io::Result<scan::ScannedRecord> {
         let end = self.at + self.header.record_bytes() as u64;
-        match Scanner::new(self.file.clone(), self.segment, self.nonce, self.at, end).next() {
-            ScanStep::Record(record) => Ok(*record),
+        match Scanner::new(self.file.clone(), self.nonce, self.at, end).next() {
+            Ok(ScanStep::Record(record)) => Ok(*record),
             _ => {
                 let why = format!("a record of {} has become unreadable", segment::name(self.segment));
                 Err(io::Error::new(io::ErrorKind::InvalidData, why))
@@ -126,7 +126,7 @@ pub(crate) struct RecoveredLog {
 
 pub(crate) struct SegmentFile {
     pub(crate) n: u64,
-    file: Arc<dyn DiskFile>,
+    file: SegmentHandle,
     pub(crate) bytes: u64,
     pub(crate) header: Option<SegmentHeader>,
     pub(crate) nonce: Option<u64>,
@@ -134,7 +134,8 @@ pub(crate) struct SegmentFile {
 }
 
 /// Recovers the state from the disk. Its only change is to remove a leftover temporary file.
-pub(crate) fn run(disk: &dyn Disk) -> io::Result<RecoveredLog> {
+pub(crate) fn run(files: &Arc<SegmentFiles>) -> io::Result<RecoveredLog> {
+    let disk = files.disk();
     let names = disk.list()?;
     if names.iter().any(|n| n == TEMPORARY) {
         // An interrupted recovery left this file. Nothing in it was ever visible to a reader.
@@ -147,14 +148,14 @@ pub(crate) fn run(disk: &dyn Disk) -> io::Result<RecoveredLog> {
     let mut segment_files = Vec::new();
     let mut ends = BTreeMap::new();
     for n in &numbers {
-        segment_files.push(open_segment_file(disk, *n, &mut ends)?);
+        segment_files.push(open_segment_file(files, *n, &mut ends)?);
     }
     drop_stale_segments(&mut segment_files, &mut recovered);
     recovered.report.segments = segment_files.len();
     recovered.frozen = segment_files.iter().find_map(frozen_reason);
 
-    let base = find_base(&segment_files, &ends);
-    let mut walk = walk_segments(&segment_files, &ends, base, &mut recovered.segments);
+    let base = find_base(&segment_files, &ends)?;
+    let mut walk = walk_segments(&segment_files, &ends, base, &mut recovered.segments)?;
 
     // On a full disk, the position that all cursors have passed is saved as the name of an empty file.
     apply_markers(&names, recovered.newest, &mut walk.state);
@@ -168,7 +169,7 @@ fn walk_segments(
     ends: &BTreeMap<u64, u64>,
     base: Option<u64>,
     segments: &mut Vec<Segment>,
-) -> Walk {
+) -> io::Result<Walk> {
     let mut walk = Walk { state: LiveState { next_seq: 1, ..LiveState::default() }, ..Walk::default() };
     for (i, segment_file) in segment_files.iter().enumerate() {
         let stated_end = ends.get(&segment_file.n).copied();
@@ -177,10 +178,10 @@ fn walk_segments(
             segments.push(segment_from_header(segment_file, end));
         } else {
             walk.first_walked.get_or_insert(i);
-            segments.push(walk.walk_segment(segment_file, stated_end, base));
+            segments.push(walk.walk_segment(segment_file, stated_end, base)?);
         }
     }
-    walk
+    Ok(walk)
 }
 
 /// Returns why the WAL may only be read, if a later version has marked this segment accordingly.
@@ -198,12 +199,17 @@ fn frozen_reason(segment_file: &SegmentFile) -> Option<String> {
 }
 
 /// Opens segment `n` and reads its header. The ends that it states for earlier segments are added to `ends`.
-pub(crate) fn open_segment_file(disk: &dyn Disk, n: u64, ends: &mut BTreeMap<u64, u64>) -> io::Result<SegmentFile> {
-    let file = disk.open(&segment::name(n))?;
-    let bytes = file.len()?;
-    let mut head = scan::read(&*file, 0, HEADER_READ_BYTES);
+pub(crate) fn open_segment_file(
+    files: &Arc<SegmentFiles>,
+    n: u64,
+    ends: &mut BTreeMap<u64, u64>,
+) -> io::Result<SegmentFile> {
+    let file = files.open(n)?;
+    let bytes = file.file.len()?;
+    // The length of the header is in the first sector.
+    let mut head = file.read(0, 1, HEADER_READ_BYTES)?;
     if let Some(len) = SegmentHeader::whole_len(&head).filter(|len| *len > head.len()) {
-        head = scan::read(&*file, 0, len);
+        head = file.read(0, len, len)?;
     }
     let mut segment_file = SegmentFile { n, file, bytes, header: None, nonce: None, data_at: 0 };
     match SegmentHeader::read(&head).filter(|(header, _)| header.segment == n) {
@@ -217,7 +223,7 @@ pub(crate) fn open_segment_file(disk: &dyn Disk, n: u64, ends: &mut BTreeMap<u64
         }
         None => {
             // The header is lost, but a marker still has the nonce and the end of the previous segment.
-            if let Some(marker) = first_marker(&segment_file) {
+            if let Some(marker) = first_marker(&segment_file)? {
                 segment_file.nonce = Some(marker.nonce);
                 // Segments are numbered from 1, and 0 means that there was no previous one.
                 if marker.previous != 0 {
@@ -229,12 +235,12 @@ pub(crate) fn open_segment_file(disk: &dyn Disk, n: u64, ends: &mut BTreeMap<u64
     Ok(segment_file)
 }
 
-fn first_marker(segment_file: &SegmentFile) -> Option<Marker> {
+fn first_marker(segment_file: &SegmentFile) -> io::Result<Option<Marker>> {
     let mut at = 0;
     while at < segment_file.bytes {
-        let window = scan::read(&*segment_file.file, at, scan::WINDOW_BYTES);
+        let window = segment_file.file.read(at, scan::WINDOW_BYTES, scan::WINDOW_BYTES)?;
         if let Some(marker) = segment::find_marker(&window, at, segment_file.n, None) {
-            return Some(marker);
+            return Ok(Some(marker));
         }
         if window.len() < scan::WINDOW_BYTES {
             break;
@@ -242,7 +248,7 @@ fn first_marker(segment_file: &SegmentFile) -> Option<Marker> {
         // The windows overlap, so that a marker across their boundary is found.
         at += (window.len() - record::MARKER_BYTES + 1) as u64;
     }
-    None
+    Ok(None)
 }
 
 /// Drops deleted segments that have reappeared. The newest header lists every earlier segment that existed when it was
@@ -263,25 +269,30 @@ fn drop_stale_segments(segment_files: &mut Vec<SegmentFile>, recovered: &mut Rec
 }
 
 /// Returns the newest segment that has an intact snapshot below its recorded end.
-fn find_base(segment_files: &[SegmentFile], ends: &BTreeMap<u64, u64>) -> Option<u64> {
-    segment_files.iter().rev().find(|file| snapshot(file, ends.get(&file.n).copied()).is_some()).map(|file| file.n)
+fn find_base(segment_files: &[SegmentFile], ends: &BTreeMap<u64, u64>) -> io::Result<Option<u64>> {
+    for file in segment_files.iter().rev() {
+        if has_snapshot(file, ends.get(&file.n).copied())? {
+            return Ok(Some(file.n));
+        }
+    }
+    Ok(None)
 }
 
-fn snapshot(segment_file: &SegmentFile, stated_end: Option<u64>) -> Option<LiveState> {
+fn has_snapshot(segment_file: &SegmentFile, stated_end: Option<u64>) -> io::Result<bool> {
+    let Some(nonce) = segment_file.nonce else { return Ok(false) };
     let end = stated_end.unwrap_or(segment_file.bytes);
-    let mut scanner =
-        Scanner::new(segment_file.file.clone(), segment_file.n, segment_file.nonce?, segment_file.data_at, end);
+    let mut scanner = Scanner::new(segment_file.file.clone(), nonce, segment_file.data_at, end);
     // The snapshot is preceded by at most the rest of the header, a marker and a torn marker.
     for _ in 0..4 {
-        match scanner.next() {
+        match scanner.next()? {
             ScanStep::Record(record) if record.header.kind == kind::SNAPSHOT => {
-                return LiveState::read(&record.payload);
+                return Ok(LiveState::read(&record.payload).is_some());
             }
-            ScanStep::Record(_) | ScanStep::End => return None,
+            ScanStep::Record(_) | ScanStep::End => break,
             ScanStep::Marker(_) | ScanStep::Bad { .. } => {}
         }
     }
-    None
+    Ok(false)
 }
 
 /// Describes a segment from its header alone.
@@ -378,23 +389,27 @@ impl Walk {
     ///
     /// A stated end is both the end of the scan and the synced offset. Without one, the whole file is scanned, and its
     /// own contents say how far it was synced. The entry ends at the synced offset, which hides the tail from readers.
-    fn walk_segment(&mut self, segment_file: &SegmentFile, stated_end: Option<u64>, base: Option<u64>) -> Segment {
+    fn walk_segment(
+        &mut self,
+        segment_file: &SegmentFile,
+        stated_end: Option<u64>,
+        base: Option<u64>,
+    ) -> io::Result<Segment> {
         let synced_at_rename = segment_file.header.as_ref().map_or(0, |header| header.synced_before_rename);
         // If the file is shorter than it was when it was synced, the missing part is scanned as a hole.
         let scan_end = stated_end.unwrap_or(segment_file.bytes.max(synced_at_rename));
         let segment = segment_from_header(segment_file, scan_end);
         let Some(nonce) = segment_file.nonce else {
             self.note_unreadable_segment(segment_file.bytes, scan_end);
-            return Segment { end: stated_end.unwrap_or(0), ..segment };
+            return Ok(Segment { end: stated_end.unwrap_or(0), ..segment });
         };
 
-        let mut scanner =
-            Scanner::new(segment_file.file.clone(), segment_file.n, nonce, segment_file.data_at, scan_end);
+        let mut scanner = Scanner::new(segment_file.file.clone(), nonce, segment_file.data_at, scan_end);
         let mut findings =
             SegmentFindings { expected_seq: segment.first_seq, segment, holes: Vec::new(), synced: synced_at_rename };
         let earlier_tail_len = self.tail.len();
         loop {
-            match scanner.next() {
+            match scanner.next()? {
                 ScanStep::End => break,
                 ScanStep::Marker(marker) => findings.add_marker(&marker),
                 ScanStep::Bad { from, to } => findings.add_hole(from, to - from),
@@ -411,8 +426,8 @@ impl Walk {
         let synced = stated_end.unwrap_or(findings.synced);
         self.remove_synced_from_tail(earlier_tail_len, synced);
         self.classify_holes(findings.holes, synced);
-        self.skip_numbers_past_end(segment_file, nonce, scan_end);
-        Segment { end: synced.min(scan_end), ..findings.segment }
+        self.skip_numbers_past_end(segment_file, nonce, scan_end)?;
+        Ok(Segment { end: synced.min(scan_end), ..findings.segment })
     }
 
     /// Counts a whole segment as one hole, because no checksum can be verified without its nonce.
@@ -492,11 +507,11 @@ impl Walk {
     }
 
     /// Records that a failed sync left past a segment's end are not read, but their numbers are not reused.
-    fn skip_numbers_past_end(&mut self, segment_file: &SegmentFile, nonce: u64, end: u64) {
-        let mut scanner = Scanner::new(segment_file.file.clone(), segment_file.n, nonce, end, segment_file.bytes);
+    fn skip_numbers_past_end(&mut self, segment_file: &SegmentFile, nonce: u64, end: u64) -> io::Result<()> {
+        let mut scanner = Scanner::new(segment_file.file.clone(), nonce, end, segment_file.bytes);
         loop {
-            match scanner.next() {
-                ScanStep::End => return,
+            match scanner.next()? {
+                ScanStep::End => return Ok(()),
                 ScanStep::Record(record) if record.header.kind == kind::FRAME => {
                     self.state.next_seq = self.state.next_seq.max(record.header.seq + 1);
                 }

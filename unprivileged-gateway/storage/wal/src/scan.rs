@@ -1,24 +1,23 @@
 //! Scans a segment and checks every record.
 //!
-//! A damaged record is skipped by its length if a valid one follows there, else up to the next sync marker, which loses
-//! at most 64 KiB. Every unreadable range is reported; the scan never stops or panics.
+//! Damaged bytes are skipped up to the next intact record or sync marker, and are reported as a range. A failed read is
+//! an error and leaves the position unchanged, so only bytes that were read can be damaged ([`crate::bad_sectors`]).
 
-use crate::disk::DiskFile;
+use crate::bad_sectors::{SECTOR_BYTES, SegmentHandle};
 use crate::record::{self, HEADER_BYTES, Header, MARKER_BYTES, MARKER_MAGIC, Marker};
-use crate::segment;
 use bytes::Bytes;
-use std::sync::Arc;
+use std::io;
 
 /// The number of bytes read from disk at a time.
 pub(crate) const WINDOW_BYTES: usize = 256 * 1024;
-/// A failed read is retried in blocks of this size. Unreadable blocks are zeroed and fail their checksum.
-const SECTOR_BYTES: usize = 4096;
+/// The first bytes of both a record and a sync marker.
+const COMMON_MAGIC: [u8; 2] = *b"BH";
 
 #[derive(Debug)]
 pub(crate) enum ScanStep {
     Record(Box<ScannedRecord>),
     Marker(Marker),
-    /// The bytes `from..to` are unreadable.
+    /// The bytes `from..to` are damaged.
     Bad {
         from: u64,
         to: u64,
@@ -36,8 +35,7 @@ pub(crate) struct ScannedRecord {
 }
 
 pub(crate) struct Scanner {
-    file: Arc<dyn DiskFile>,
-    segment: u64,
+    segment: SegmentHandle,
     nonce: u64,
     pub(crate) at: u64,
     pub(crate) end: u64,
@@ -47,130 +45,109 @@ pub(crate) struct Scanner {
 }
 
 impl Scanner {
-    pub(crate) fn new(file: Arc<dyn DiskFile>, segment: u64, nonce: u64, at: u64, end: u64) -> Scanner {
-        Scanner { file, segment, nonce, at, end, window: Bytes::new(), window_at: 0 }
+    pub(crate) fn new(segment: SegmentHandle, nonce: u64, at: u64, end: u64) -> Scanner {
+        Scanner { segment, nonce, at, end, window: Bytes::new(), window_at: 0 }
     }
 
-    pub(crate) fn next(&mut self) -> ScanStep {
+    /// Lets the scan continue to the new end of a segment that has grown.
+    pub(crate) fn extend_to(&mut self, end: u64) {
+        // The window never reaches beyond the old end, so it has only synced bytes.
+        self.end = self.end.max(end);
+    }
+
+    pub(crate) fn next(&mut self) -> io::Result<ScanStep> {
         if self.at >= self.end {
-            return ScanStep::End;
+            return Ok(ScanStep::End);
         }
         let at = self.at;
-        if let Some(marker) = self.marker_at(at) {
+        if let Some(marker) = self.marker_at(at)? {
             self.at += MARKER_BYTES as u64;
-            return ScanStep::Marker(marker);
+            return Ok(ScanStep::Marker(marker));
         }
-        let Some(header) = self.header_at(at) else { return self.resync(at) };
+        let Some(header) = self.header_at(at)? else { return self.skip_damage() };
         let next = at + header.record_bytes() as u64;
-        if next > self.end {
-            return self.resync(at);
-        }
 
-        let ext = self.get(at + HEADER_BYTES as u64, header.ext_len as usize).unwrap_or_default();
-        let payload = self.get(at + header.payload_at() as u64, header.payload_len as usize).unwrap_or_default();
-        let whole = payload.len() == header.payload_len as usize;
-        if !whole || !record::check_payload(&header, &payload, self.nonce, at) {
-            self.at = if self.record_follows(next) { next } else { self.next_marker(at + 1) };
-            return ScanStep::Bad { from: at, to: self.at };
+        let ext = self.get(at + HEADER_BYTES as u64, header.ext_len as usize)?;
+        let payload = self.get(at + header.payload_at() as u64, header.payload_len as usize)?;
+        let (Some(ext), Some(payload)) = (ext, payload) else { return self.skip_damage() };
+        if !record::check_payload(&header, &payload, self.nonce, at) {
+            // The header is intact, so the search can begin after the payload.
+            self.at = self.next_intact(next)?;
+            return Ok(ScanStep::Bad { from: at, to: self.at });
         }
         self.at = next;
-        ScanStep::Record(Box::new(ScannedRecord { at, header, ext, payload }))
+        Ok(ScanStep::Record(Box::new(ScannedRecord { at, header, ext, payload })))
     }
 
     /// Whether the frame `seq` is at `at`.
-    pub(crate) fn is_frame_at(&mut self, at: u64, seq: u64) -> bool {
-        self.header_at(at).is_some_and(|h| h.kind == record::kind::FRAME && h.seq == seq)
+    pub(crate) fn is_frame_at(&mut self, at: u64, seq: u64) -> io::Result<bool> {
+        Ok(self.header_at(at)?.is_some_and(|h| h.kind == record::kind::FRAME && h.seq == seq))
     }
 
-    fn marker_at(&mut self, at: u64) -> Option<Marker> {
-        let b = self.get(at, MARKER_BYTES)?;
-        if b[..8] != MARKER_MAGIC {
-            return None;
+    fn marker_at(&mut self, at: u64) -> io::Result<Option<Marker>> {
+        let Some(bytes) = self.get(at, MARKER_BYTES)? else { return Ok(None) };
+        if bytes[..MARKER_MAGIC.len()] != MARKER_MAGIC {
+            return Ok(None);
         }
-        Marker::read(&b).filter(|m| m.nonce == self.nonce && m.offset == at && m.segment == self.segment)
+        Ok(Marker::read(&bytes).filter(|m| m.nonce == self.nonce && m.offset == at && m.segment == self.segment.number))
     }
 
-    fn header_at(&mut self, at: u64) -> Option<Header> {
-        let shape = record::peek(&self.get(at, HEADER_BYTES)?)?;
-        let b = self.get(at, shape.payload_at())?;
-        record::check_header(&b, self.nonce, at)
+    fn header_at(&mut self, at: u64) -> io::Result<Option<Header>> {
+        let Some(shape) = self.get(at, HEADER_BYTES)?.and_then(|bytes| record::peek(&bytes)) else { return Ok(None) };
+        let Some(bytes) = self.get(at, shape.payload_at())? else { return Ok(None) };
+        Ok(record::check_header(&bytes, self.nonce, at))
     }
 
-    /// Whether an intact marker or header starts at `at`, or the readable part ends there.
-    fn record_follows(&mut self, at: u64) -> bool {
-        at == self.end || (at < self.end && (self.marker_at(at).is_some() || self.header_at(at).is_some()))
+    fn skip_damage(&mut self) -> io::Result<ScanStep> {
+        let from = self.at;
+        self.at = self.next_intact(from + 1)?;
+        Ok(ScanStep::Bad { from, to: self.at })
     }
 
-    /// Skips an unreadable header at `at`: by its length if that can be trusted, else to the next marker.
-    fn resync(&mut self, at: u64) -> ScanStep {
-        let stated = self.get(at, HEADER_BYTES).and_then(|b| record::peek(&b)).map(|h| at + h.record_bytes() as u64);
-        let to = match stated {
-            Some(next) if next < self.end && self.record_follows(next) => next,
-            _ => self.next_marker(at + 1),
-        };
-        self.at = to;
-        ScanStep::Bad { from: at, to }
-    }
-
-    /// Returns the offset of the first sync marker at or after `from`, or the end.
-    fn next_marker(&mut self, from: u64) -> u64 {
+    /// Returns the offset of the first intact header or sync marker at or after `from`, or the end. The checksums are
+    /// seeded with the nonce and the offset, so a payload that looks like a record is not taken for one.
+    fn next_intact(&mut self, from: u64) -> io::Result<u64> {
         let mut at = from;
         while at < self.end {
-            let n = (WINDOW_BYTES as u64).min(self.end - at) as usize;
-            let Some(b) = self.get_some(at, n) else { return self.end };
-            if let Some(m) = segment::find_marker(&b, at, self.segment, Some(self.nonce)) {
-                return m.offset;
+            let bytes = self.bytes_from(at, COMMON_MAGIC.len())?;
+            if bytes.len() < COMMON_MAGIC.len() {
+                break;
             }
-            if b.len() < MARKER_BYTES || at + b.len() as u64 >= self.end {
-                return self.end;
+            let Some(found) = bytes.windows(COMMON_MAGIC.len()).position(|pair| pair == COMMON_MAGIC) else {
+                // The last byte may be the first of the magic number.
+                at += bytes.len() as u64 - 1;
+                continue;
+            };
+
+            at += found as u64;
+            if self.marker_at(at)?.is_some() || self.header_at(at)?.is_some() {
+                return Ok(at);
             }
-            // The windows overlap, so that a marker across their boundary is found.
-            at += (b.len() - MARKER_BYTES + 1) as u64;
+            at += 1;
         }
-        self.end
+        Ok(self.end)
     }
 
     /// Returns exactly `len` bytes at `at`, or `None` if the segment ends before that.
-    fn get(&mut self, at: u64, len: usize) -> Option<Bytes> {
+    fn get(&mut self, at: u64, len: usize) -> io::Result<Option<Bytes>> {
         if at + len as u64 > self.end {
-            return None;
+            return Ok(None);
         }
-        self.get_some(at, len).filter(|b| b.len() == len)
+        let mut bytes = self.bytes_from(at, len)?;
+        bytes.truncate(len);
+        Ok(if bytes.len() == len { Some(bytes) } else { None })
     }
 
-    /// Returns up to `len` bytes at `at`, and fewer if the file is truncated.
-    fn get_some(&mut self, at: u64, len: usize) -> Option<Bytes> {
+    /// Returns at least `needed` bytes at `at`, and fewer only if the segment ends or the file is truncated.
+    fn bytes_from(&mut self, at: u64, needed: usize) -> io::Result<Bytes> {
         let window_end = self.window_at + self.window.len() as u64;
-        if at < self.window_at || at + len as u64 > window_end {
+        if at < self.window_at || at + needed as u64 > window_end {
             // If another large record follows, a full window would hold only its beginning, which would be read twice.
-            let want = if len > WINDOW_BYTES / 8 { len + SECTOR_BYTES } else { WINDOW_BYTES };
-            let want = want.min(usize::try_from(self.end - at).unwrap_or(usize::MAX));
-            self.window = read(&*self.file, at, want);
+            let wanted = if needed > WINDOW_BYTES / 8 { needed + SECTOR_BYTES as usize } else { WINDOW_BYTES };
+            let wanted = wanted.min(usize::try_from(self.end - at).unwrap_or(usize::MAX));
+            self.window = self.segment.read(at, needed, wanted)?;
             self.window_at = at;
         }
-        let from = (at - self.window_at) as usize;
-        let to = (from + len).min(self.window.len());
-        if from >= to && len > 0 {
-            return None;
-        }
-        Some(self.window.slice(from.min(to)..to))
+        Ok(self.window.slice((at - self.window_at) as usize..))
     }
-}
-
-/// Reads up to `len` bytes. Unreadable sectors are returned as zeros.
-pub(crate) fn read(file: &dyn DiskFile, at: u64, len: usize) -> Bytes {
-    let mut b = vec![0; len];
-    match file.read_at(&mut b, at) {
-        Ok(n) => b.truncate(n),
-        Err(_) => {
-            let length = file.len().unwrap_or(0).saturating_sub(at);
-            b.truncate(len.min(usize::try_from(length).unwrap_or(usize::MAX)));
-            for (i, piece) in b.chunks_mut(SECTOR_BYTES).enumerate() {
-                if file.read_at(piece, at + (i * SECTOR_BYTES) as u64).is_err() {
-                    piece.fill(0);
-                }
-            }
-        }
-    }
-    Bytes::from(b)
 }

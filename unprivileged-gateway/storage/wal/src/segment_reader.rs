@@ -28,7 +28,7 @@ pub struct SegmentInfo {
     pub sealed_at: Option<u64>,
 }
 
-/// Yields the intact frames of a range of offsets, each with its offset.
+/// Yields the intact frames of a range of offsets, each with its offset. It ends after a failed read.
 pub struct SegmentReader {
     /// An unreadable segment has none.
     scanner: Option<Scanner>,
@@ -66,8 +66,8 @@ impl Log {
 
     /// Opens a range that begins and ends between records. Fails with `NotFound` if the segment has been deleted.
     pub fn read_segment(&self, segment: &SegmentInfo, offsets: Range<u64>) -> io::Result<SegmentReader> {
-        let file = self.0.disk.open(&segment::name(segment.number))?;
-        let scanner = segment.nonce.map(|nonce| Scanner::new(file, segment.number, nonce, offsets.start, offsets.end));
+        let file = self.0.files.open(segment.number)?;
+        let scanner = segment.nonce.map(|nonce| Scanner::new(file, nonce, offsets.start, offsets.end));
         Ok(SegmentReader { has_damage: scanner.is_none(), scanner, segment: segment.number, seq_end: segment.seqs.end })
     }
 
@@ -117,26 +117,31 @@ impl Log {
 }
 
 impl SegmentReader {
-    /// Returns whether unreadable bytes were skipped since the last call.
+    /// Returns whether damaged bytes were skipped since the last call.
     pub fn take_damage(&mut self) -> bool {
         std::mem::take(&mut self.has_damage)
     }
 }
 
 impl Iterator for SegmentReader {
-    type Item = (u64, Frame);
+    type Item = io::Result<(u64, Frame)>;
 
-    fn next(&mut self) -> Option<(u64, Frame)> {
+    fn next(&mut self) -> Option<Self::Item> {
         loop {
-            match self.scanner.as_mut()?.next() {
+            let step = match self.scanner.as_mut()?.next() {
+                Ok(step) => step,
+                Err(error) => {
+                    self.scanner = None;
+                    return Some(Err(error));
+                }
+            };
+            match step {
                 ScanStep::End => return None,
                 ScanStep::Record(found) if found.header.kind == kind::FRAME && found.header.seq < self.seq_end => {
                     let (origin, done) = record::read_ext(&found.ext).unwrap_or_default();
                     let location = Some(Location { segment: self.segment, offset: found.at });
-                    return Some((
-                        found.at,
-                        Frame { location, ..Frame::of(&found.header, origin, done, found.payload) },
-                    ));
+                    let frame = Frame { location, ..Frame::of(&found.header, origin, done, found.payload) };
+                    return Some(Ok((found.at, frame)));
                 }
                 ScanStep::Record(_) | ScanStep::Marker(_) => {}
                 ScanStep::Bad { .. } => self.has_damage = true,

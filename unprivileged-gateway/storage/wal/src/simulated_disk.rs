@@ -3,15 +3,16 @@
 //! Written data is readable immediately (the page cache); synced data survives [`power_cut`]. Of the rest a power cut
 //! keeps any 512-byte sector in any version it has had, any file length, and any of the pending changes to names. A
 //! failed sync leaves bytes that read back correctly, that a second sync claims to have written, and that the next
-//! power cut loses. Faults are injected at a counted operation, so a seed reproduces a run. Limitation: sectors are
-//! lost, but never written to the wrong place.
+//! power cut loses. Faults are injected at a counted operation, so a seed reproduces a run. Reads can fail for a while
+//! or in one block for good, and a sync can hang. Limitation: sectors are lost, but never written to the wrong place.
 //!
 //! [`power_cut`]: SimulatedDisk::power_cut
 
 use crate::disk::{Disk, DiskFile};
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// The unit that a power cut keeps or loses.
@@ -26,6 +27,53 @@ pub enum Fault {
     /// The operation fails. A write is partly applied; a sync makes some bytes durable and leaves the rest in the cache
     /// only.
     Fail,
+}
+
+/// The calls that fail while a disk is unavailable. No stored byte changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outage {
+    /// The contents of files cannot be read.
+    Reads,
+    /// Nothing can be listed, opened, read or written.
+    Everything,
+}
+
+/// A sync that does not return until [`Hang::end`] is called.
+#[derive(Default)]
+pub struct Hang {
+    state: Mutex<HangState>,
+    changed: Condvar,
+}
+
+#[derive(Clone, Copy, Default, PartialEq)]
+enum HangState {
+    #[default]
+    Armed,
+    Hanging,
+    Ended,
+}
+
+impl Hang {
+    /// Blocks until a thread hangs in the sync, or the hang has ended. Returns whether one hangs.
+    pub fn wait_until_reached(&self) -> bool {
+        let mut state = self.state.lock();
+        self.changed.wait_while(&mut state, |state| *state == HangState::Armed);
+        *state == HangState::Hanging
+    }
+
+    pub fn end(&self) {
+        *self.state.lock() = HangState::Ended;
+        self.changed.notify_all();
+    }
+
+    fn block(&self) {
+        let mut state = self.state.lock();
+        if *state == HangState::Armed {
+            *state = HangState::Hanging;
+            self.changed.notify_all();
+            self.changed.wait_while(&mut state, |state| *state == HangState::Hanging);
+        }
+    }
 }
 
 #[derive(Clone, Default)]
@@ -67,6 +115,11 @@ struct DiskState {
     read_only: bool,
     /// The inode and the index of each 4 KiB block that cannot be read.
     bad_reads: BTreeSet<(u64, usize)>,
+    /// The number of reads so far, and the numbers of those that fail.
+    reads: u64,
+    failing_reads: Range<u64>,
+    outage: Option<Outage>,
+    hang: Option<Arc<Hang>>,
     unopenable: Option<String>,
     block_bytes: Option<usize>,
     direct_writes: u64,
@@ -103,7 +156,9 @@ impl SimulatedDisk {
 
     /// Cancels faults that have not occurred.
     pub fn disarm(&self) {
-        self.0.lock().faults.clear();
+        let mut state = self.0.lock();
+        state.faults.clear();
+        state.failing_reads = 0..0;
     }
 
     /// Whether a crash has occurred.
@@ -189,6 +244,23 @@ impl SimulatedDisk {
         if let Some(n) = state.names.get(name).copied() {
             state.bad_reads.insert((n, block));
         }
+    }
+
+    /// Lets `after` reads succeed, and the `count` that follow fail.
+    pub fn fail_next_reads(&self, after: u64, count: u64) {
+        let mut state = self.0.lock();
+        let first = state.reads + after;
+        state.failing_reads = first..first + count;
+    }
+
+    /// Begins an outage, or ends it with `None`. It outlasts a power cut.
+    pub fn set_outage(&self, outage: Option<Outage>) {
+        self.0.lock().outage = outage;
+    }
+
+    /// Makes the next sync of a file hang.
+    pub fn hang_next_sync(&self) -> Arc<Hang> {
+        self.0.lock().hang.insert(Arc::default()).clone()
     }
 
     /// Returns the current contents of a file, including unsynced data.
@@ -333,7 +405,7 @@ impl DiskState {
 
     /// Counts a writing operation, and returns the fault that it must simulate.
     fn count_op(&mut self) -> Result<(), Fault> {
-        if self.dead || self.read_only {
+        if self.dead || self.rejects_writes() {
             return Err(if self.dead { Fault::Crash } else { Fault::Fail });
         }
         let op = self.ops;
@@ -342,6 +414,14 @@ impl DiskState {
         let (_, fault) = self.faults.remove(i);
         self.dead = fault == Fault::Crash;
         Err(fault)
+    }
+
+    fn rejects_writes(&self) -> bool {
+        self.read_only || self.outage == Some(Outage::Everything)
+    }
+
+    fn check_available(&self) -> io::Result<()> {
+        if self.outage == Some(Outage::Everything) { Err(fault_error(Fault::Fail)) } else { Ok(()) }
     }
 
     fn count_op_or_fail(&mut self) -> io::Result<()> {
@@ -367,7 +447,9 @@ struct SimulatedFile {
 
 impl Disk for SimulatedDisk {
     fn list(&self) -> io::Result<Vec<String>> {
-        Ok(self.0.lock().names.keys().cloned().collect())
+        let state = self.0.lock();
+        state.check_available()?;
+        Ok(state.names.keys().cloned().collect())
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
@@ -381,6 +463,7 @@ impl Disk for SimulatedDisk {
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
+        self.0.lock().check_available()?;
         if self.0.lock().unopenable.as_deref() == Some(name) {
             return Err(io::Error::other("too many open files"));
         }
@@ -440,6 +523,11 @@ impl DiskFile for SimulatedFile {
 
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<usize> {
         self.with(|node, state| {
+            let is_failing = state.outage.is_some() || state.failing_reads.contains(&state.reads);
+            state.reads += 1;
+            if is_failing {
+                return Err(fault_error(Fault::Fail));
+            }
             let from = (offset as usize).min(node.now.len());
             let to = (from + into.len()).min(node.now.len());
             if (from / 4096..to.div_ceil(4096)).any(|b| state.bad_reads.contains(&(self.node, b))) {
@@ -454,7 +542,7 @@ impl DiskFile for SimulatedFile {
         self.with(|node, state| {
             let was_dead = state.dead;
             if let Err(fault) = state.count_op() {
-                if !state.read_only && !was_dead {
+                if !state.rejects_writes() && !was_dead {
                     let part = state.random_below(bytes.len() + 1);
                     node.write(&bytes[..part], offset as usize);
                 }
@@ -474,12 +562,16 @@ impl DiskFile for SimulatedFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        let hang = self.disk.0.lock().hang.take();
+        if let Some(hang) = hang {
+            hang.block();
+        }
         self.with(|node, state| match state.count_op() {
             Ok(()) => {
                 node.sync();
                 Ok(())
             }
-            Err(Fault::Fail) if !state.read_only => {
+            Err(Fault::Fail) if !state.rejects_writes() => {
                 node.fail_sync(state);
                 Err(fault_error(Fault::Fail))
             }

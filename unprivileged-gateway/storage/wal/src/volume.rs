@@ -11,8 +11,8 @@ pub trait Volume: Send + Sync + 'static {
     fn disk(&self, path: &str) -> Arc<dyn Disk>;
     /// Creates a directory unless it exists.
     fn create_directory(&self, path: &str) -> io::Result<()>;
-    /// Returns the names of the directories in a directory.
-    fn directories(&self, path: &str) -> Vec<String>;
+    /// Returns the names of the directories in a directory. One that does not exist has none.
+    fn directories(&self, path: &str) -> io::Result<Vec<String>>;
     /// Removes a directory with all that it contains. It is no error if it does not exist.
     fn remove_directory(&self, path: &str) -> io::Result<()>;
     fn rename_directory(&self, from: &str, to: &str) -> io::Result<()>;
@@ -30,20 +30,35 @@ impl Volume for RealVolume {
         RealDisk::open(&self.0.join(path)).map(drop)
     }
 
-    fn directories(&self, path: &str) -> Vec<String> {
-        let entries = std::fs::read_dir(self.0.join(path)).into_iter().flatten().flatten();
-        entries.filter(|entry| entry.path().is_dir()).filter_map(|entry| entry.file_name().into_string().ok()).collect()
+    fn directories(&self, path: &str) -> io::Result<Vec<String>> {
+        let mut names = Vec::new();
+        let Some(entries) = if_present(std::fs::read_dir(self.0.join(path)))? else { return Ok(names) };
+        for entry in entries {
+            let entry = entry?;
+            // This follows a symbolic link, with which an operator may have moved a WAL to another disk.
+            if if_present(std::fs::metadata(entry.path()))?.is_some_and(|metadata| metadata.is_dir())
+                && let Ok(name) = entry.file_name().into_string()
+            {
+                names.push(name);
+            }
+        }
+        Ok(names)
     }
 
     fn remove_directory(&self, path: &str) -> io::Result<()> {
-        match std::fs::remove_dir_all(self.0.join(path)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            result => result,
-        }
+        if_present(std::fs::remove_dir_all(self.0.join(path))).map(drop)
     }
 
     fn rename_directory(&self, from: &str, to: &str) -> io::Result<()> {
         std::fs::rename(self.0.join(from), self.0.join(to))
+    }
+}
+
+/// Turns the error of a file that does not exist into `None`. Every other error stays an error.
+pub fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
     }
 }
 

@@ -45,7 +45,7 @@ pub(crate) fn transfer_history(histories: &[History], successor: &Intake) {
         let epoch = Epoch::default();
         let incoming = successor.store().admit(signal, &[history::destination()]).unwrap();
         successor.store().begin_relay(signal, node, epoch, 1, 1).unwrap();
-        let frames = history.segments().into_iter().flat_map(|it| history.frames(&it).unwrap());
+        let frames = history.segments().into_iter().flat_map(|it| history.frames(&it).unwrap()).map(Result::unwrap);
         for (seq, (wal::Frame { items, codec, raw_len, hops, payload, .. }, done)) in (1..).zip(frames) {
             let done = &incoming.done(done);
             let frame =

@@ -16,6 +16,7 @@ mod cores;
 mod derived;
 mod executor;
 mod hand_over;
+mod hung_commit;
 mod member;
 mod oracle;
 mod records;
@@ -42,7 +43,14 @@ fn for_each_seed(usual: &str, mut run: impl FnMut(u64) -> Result<(), String>) {
 #[test]
 fn a_few_seeds_of_each_mix_break_no_rule() {
     let mut total = world::Totals::default();
-    for mix in [Scenario::random, Scenario::with_core, Scenario::with_fresh_first, Scenario::with_rare_syncs] {
+    let mixes = [
+        Scenario::random,
+        Scenario::with_core,
+        Scenario::with_fresh_first,
+        Scenario::with_rare_syncs,
+        Scenario::with_failing_disk,
+    ];
+    for mix in mixes {
         for seed in 0..4 {
             total.add(&world::run(&mix(seed)).unwrap_or_else(|violation| panic!("seed {seed}: {violation}")));
         }
@@ -82,6 +90,15 @@ fn no_mix_of_faults_breaks_a_rule_with_fresh_first() {
 fn no_mix_of_faults_and_power_cuts_breaks_a_rule_with_rare_syncs() {
     let mut total = world::Totals::default();
     for_each_seed("0..80", |seed| world::run(&Scenario::with_rare_syncs(seed)).map(|run| total.add(&run)));
+    println!("{total:?}");
+    assert!(total.confirmed > 0);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_disk_that_fails_or_hangs_loses_no_intact_record() {
+    let mut total = world::Totals::default();
+    for_each_seed("0..100", |seed| world::run(&Scenario::with_failing_disk(seed)).map(|run| total.add(&run)));
     println!("{total:?}");
     assert!(total.confirmed > 0);
 }

@@ -2,6 +2,7 @@
 
 use crate::backend::Network;
 use crate::executor::Tasks;
+use crate::hung_commit::HungCommit;
 use crate::oracle::Oracle;
 use crate::settings::Settings;
 use component::{Components, Plan, StartError, Supervisor};
@@ -29,6 +30,8 @@ pub(crate) struct Member {
     pub(crate) process: Option<Process>,
     /// A member that is down starts again at this second.
     pub(crate) returns_at: u64,
+    /// The second at which an outage of its disk ends.
+    pub(crate) outage_until: u64,
     /// The member to which it has begun to hand over, until it has asked that member what it has got.
     pub(crate) successor: Option<usize>,
     /// The time of that hand-over, if it was interrupted.
@@ -45,6 +48,7 @@ pub(crate) struct Process {
     pub(crate) is_exhausted: Arc<AtomicBool>,
     /// The frames that wait for their sync, each with its records.
     pub(crate) unsynced: Vec<(Receipt, Vec<usize>)>,
+    pub(crate) hung_commit: Option<HungCommit>,
     /// The generation and the length of each team's file.
     pub(crate) files: BTreeMap<u32, (u32, u64)>,
 }
@@ -61,6 +65,7 @@ impl Member {
             settings,
             process: None,
             returns_at: 0,
+            outage_until: 0,
             successor: None,
             interrupted_at: None,
         }
@@ -92,6 +97,7 @@ impl Member {
             is_exhausted: spawner.is_exhausted.clone(),
             supervisor: Supervisor::new(spawner, telemetry),
             unsynced: Vec::new(),
+            hung_commit: None,
             files: BTreeMap::new(),
         })
     }
@@ -110,7 +116,8 @@ impl Process {
     }
 
     pub(crate) fn commit(&self) {
-        for shard in self.storage.store.logs() {
+        let hung = self.hung_commit.as_ref().map(|commit| commit.log.name());
+        for shard in self.storage.store.logs().filter(|shard| Some(shard.log.name()) != hung) {
             shard.committer.commit_now();
         }
         self.storage.store.quarantine().committer().commit_now();

@@ -4,6 +4,7 @@ use crate::records::Form;
 use crate::settings::{Destination, Protocol, Settings, Tenancy};
 use fastrand::Rng;
 use std::ops::Range;
+use wal::simulated_disk::Outage;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Behaviour {
@@ -75,6 +76,21 @@ pub(crate) enum Event {
     },
     /// One of the next writes or syncs fails.
     DiskError,
+    /// The disk is unavailable for a while.
+    DiskOutage {
+        outage: Outage,
+        seconds: u64,
+    },
+    /// The sync of a WAL does not return for this long, or until the next event.
+    SyncHangs {
+        seconds: u64,
+    },
+    /// A few of the next reads in each directory fail.
+    ReadErrors,
+    /// A sector of a segment can never be read again.
+    BadSector,
+    /// An operator takes all items out of the quarantine, as a replay does.
+    Replay,
     /// A bit of a stored record changes.
     Damage,
     Panic,
@@ -209,6 +225,55 @@ impl Scenario {
         }
         scenario.events.sort_by_key(|(second, ..)| *second);
         Scenario { seed, ..scenario }
+    }
+
+    /// Returns a mixed run in which the disk fails or hangs while there is a backlog. Something that needs the disk
+    /// follows closely.
+    pub(crate) fn with_failing_disk(seed: u64) -> Scenario {
+        let rng = &mut Rng::with_seed(!seed);
+        let mixed = || Scenario { seed, ..Scenario::mixed(&mut Rng::with_seed(seed)) };
+        let mut scenario = if seed.is_multiple_of(4) { Scenario::with_core(seed) } else { mixed() };
+        scenario.settings.budget_bytes = 32 << 10;
+        if one_in(rng, 3) {
+            scenario.load.poison_per_mille = 40;
+        }
+        let seconds = scenario.seconds;
+        let backend_down = 0..rng.u64(seconds / 3..seconds);
+        scenario.faults.push(Fault {
+            backend: 0,
+            teams: None,
+            seconds: backend_down.clone(),
+            behaviour: Behaviour::Status(503),
+        });
+
+        for _ in 0..rng.u8(1..4) {
+            let second = if rng.bool() { backend_down.end } else { rng.u64(1..seconds) };
+            let member = rng.usize(..scenario.members);
+            let outage = pick(rng, &[Outage::Reads, Outage::Everything]);
+            let outage = Event::DiskOutage { outage, seconds: rng.u64(1..15) };
+            let fault = pick(rng, &[outage, outage, Event::ReadErrors, Event::BadSector]);
+            // A start has a segment of its own, and only an older one can get a bad sector.
+            if fault == Event::BadSector {
+                scenario.events.push((second.saturating_sub(9).max(1), member, Event::Crash));
+            }
+            let restart = Event::Restart(0, Change::Timeout);
+            let reload = Event::Reload(0, Change::Timeout);
+            let leave = Event::Leave { frames: usize::MAX };
+            let next =
+                pick(rng, &[restart, reload, leave, Event::Crash, Event::PowerCut, Event::Replay, Event::Replay]);
+            scenario.events.extend([(second, member, fault), (second + rng.u64(..3), member, next)]);
+        }
+        if one_in(rng, 3) {
+            let hang = Event::SyncHangs { seconds: pick(rng, &[5, 20, 35, 45]) };
+            scenario.events.push((rng.u64(seconds / 2..seconds), rng.usize(..scenario.members), hang));
+            scenario.seconds += 40;
+        }
+        // Some outages outlast the time after which a single sector would be given up.
+        if one_in(rng, 25) {
+            scenario.events.push((seconds - 1, 0, Event::DiskOutage { outage: Outage::Reads, seconds: 400 }));
+        }
+        scenario.events.sort_by_key(|(second, ..)| *second);
+        scenario
     }
 
     fn with_one_destination(rng: &mut Rng, teams: u32, seconds: u64) -> Scenario {

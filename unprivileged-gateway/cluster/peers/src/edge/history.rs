@@ -134,7 +134,8 @@ async fn write(mut out: SendStream, progress: &RefCell<Progress<'_>>) -> Result<
     let mut seq = FIRST_SEQ;
     for segment in segments {
         let frames = progress.borrow().history.frames(&segment)?;
-        for (wal::Frame { items, raw_len, codec, hops, payload, .. }, done) in frames {
+        for frame in frames {
+            let (wal::Frame { items, raw_len, codec, hops, payload, .. }, done) = frame?;
             let header = Message::Frame(Frame { seq, items, raw_len, codec, hops, done });
             out.write_all(&header.bytes(payload.len())).await?;
             out.write_chunk(payload).await?;

@@ -61,7 +61,10 @@ impl Identity {
     }
 
     fn read(&self) -> Result<Stored, IdentityError> {
-        if let Some(previous) = self.previous.as_ref().filter(|previous| !self.path.exists() && previous.exists()) {
+        if let Some(previous) = &self.previous
+            && matches!(self.path.try_exists(), Ok(false))
+            && previous.exists()
+        {
             // Without the permission to rename it, the gateway has not joined under the new name.
             let _ = std::fs::rename(previous, &self.path);
         }

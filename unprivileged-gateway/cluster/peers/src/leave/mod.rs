@@ -341,8 +341,18 @@ impl HandOverFile {
         HandOverFile(config.storage.path.join(RECORD_FILE))
     }
 
+    /// Waits for a disk that fails.
+    fn read_at_start(&self) -> HandOverRecord {
+        let bytes = store::saved_state::read_file_at_start(&self.0).unwrap_or_default();
+        HandOverRecord::read(&String::from_utf8_lossy(&bytes))
+    }
+
+    /// A member that leaves has no time to wait for the disk.
     fn read(&self) -> HandOverRecord {
-        HandOverRecord::read(&std::fs::read_to_string(&self.0).unwrap_or_default())
+        let text = wal::if_present(std::fs::read_to_string(&self.0)).inspect_err(|error| {
+            tracing::warn!(%error, "cannot read {RECORD_FILE}; records of an earlier hand-over may be sent twice");
+        });
+        HandOverRecord::read(&text.ok().flatten().unwrap_or_default())
     }
 
     /// Replaces the file atomically, and syncs it before returning.
@@ -361,7 +371,7 @@ impl HandOverFile {
 pub async fn reconcile_after_restart(config: &Config, releases: &Arc<Releases>, cluster_auth: &ClusterAuth) {
     let hand_over_file = HandOverFile::of(config);
     let until = Instant::now() + RECONCILE_TIMEOUT;
-    let mut returning = ReturnPlan::new(hand_over_file.read());
+    let mut returning = ReturnPlan::new(hand_over_file.read_at_start());
     loop {
         match returning.step() {
             ReturnStep::Query { name, at } => {

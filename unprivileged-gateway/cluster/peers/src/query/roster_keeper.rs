@@ -29,9 +29,9 @@ struct Saved {
 }
 
 impl Queries {
-    /// Loads the list from the storage directory. An unreadable file counts as empty.
+    /// Loads the list from the storage directory. A damaged file counts as empty.
     pub fn restore_roster(&self, storage: &Path) {
-        let file = std::fs::read(storage.join(FILE)).unwrap_or_default();
+        let file = store::saved_state::read_file_at_start(&storage.join(FILE)).unwrap_or_default();
         let Saved { saved_ms, mut nodes } = serde_json::from_slice(&file).unwrap_or_default();
         nodes.resume(saved_ms, unix_ms());
         *self.0.roster.lock() = nodes;

@@ -31,7 +31,8 @@ struct Replay<'a> {
     rows: BTreeMap<String, DestinationReplay>,
 }
 
-/// Sends every selected item once. It blocks on the disk, and fails if delivered items cannot be marked as resolved.
+/// Sends every selected item once. It blocks on the disk, and fails if an item cannot be read, or delivered
+/// ones cannot be marked as resolved.
 pub async fn replay(
     store: &Store,
     config: &Config,
@@ -40,7 +41,11 @@ pub async fn replay(
 ) -> Result<Vec<DestinationReplay>, Refusal> {
     let mut state = Replay { store, config, destinations: BTreeMap::new(), rows: BTreeMap::new() };
     let mut resolver = Resolver::new(store.quarantine());
-    for item in unresolved(view) {
+    for item in unresolved(view)? {
+        let item = match item {
+            Ok(item) => item,
+            Err(error) => return resolver.save().and(Err(error)),
+        };
         let is_accepted = match selection.of(&item) {
             Some((header, bytes)) => state.send_item(header, bytes).await,
             None => false,

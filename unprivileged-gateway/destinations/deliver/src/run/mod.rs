@@ -182,7 +182,7 @@ impl DestinationLoop {
         };
 
         let mut tenants = Tenants::new(roster.options, roster.has_tenants());
-        for name in roster.encoders.tenants_with_state().into_iter().chain([slicer.default_tenant().to_owned()]) {
+        for name in roster.encoders.saved_tenants.iter().cloned().chain([slicer.default_tenant().to_owned()]) {
             if tenants.get(&name).is_none() {
                 roster.add(&mut tenants, &name.into());
             }
@@ -223,7 +223,7 @@ impl DestinationLoop {
         let mut work = Work::new();
         self.charge_memory();
 
-        while !self.setup.stop.is_cancelled() && self.reading.is_current() {
+        while !self.setup.stop.is_cancelled() && self.reading.is_current() && !self.roster.encoders.have_failed() {
             self.tenants.wake(telemetry::now());
 
             // Frames are encoded before more are read, because a read depends on the memory that the tenants hold.
@@ -442,6 +442,8 @@ impl DestinationLoop {
             self.done(done);
         }
 
+        // The next start may delete a segment that has just ended, before its records are translated again.
+        self.pass_segment();
         self.advance_cursor();
         self.save_progress();
         if self.tenants.iter().any(|(_, tenant)| !tenant.engine.is_empty() || tenant.open.is_some()) {

@@ -148,7 +148,9 @@ impl DestinationLoop {
 
     /// Encodes the open portions as far as their tenants have capacity.
     pub(super) fn encode(&mut self) {
-        while let Some(name) = self.tenants.next_to_encode() {
+        while !self.roster.encoders.have_failed()
+            && let Some(name) = self.tenants.next_to_encode()
+        {
             let Some(tenant) = self.tenants.get_mut(&name) else { return };
             let Some(mut open) = tenant.open.take() else { return };
             let round = encode_round(&self.setup, &name, tenant, &mut open);

@@ -20,8 +20,8 @@ use super::{DestinationLoop, Setup};
 use process::route::{Recipients, Target};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
-use store::reader::backlog::READ_RETRY_DELAY;
 use store::reader::router::Parts;
+use store::saved_state::READ_RETRY_DELAY;
 use store::{Outcome, QuarantineItem};
 use wal::{Frame, ReadBatch, Skipped};
 

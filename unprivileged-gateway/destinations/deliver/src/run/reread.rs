@@ -17,8 +17,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Instant;
 use store::Outcome;
-use store::reader::backlog::READ_RETRY_DELAY;
 use store::reader::router::Parts;
+use store::saved_state::READ_RETRY_DELAY;
 use wal::{Frame, Reader};
 
 /// The size of a read for a tenant that fails, or for streams that are limited.

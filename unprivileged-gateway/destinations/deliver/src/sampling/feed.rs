@@ -347,7 +347,6 @@ impl Feed {
 mod tests {
     use super::*;
     use std::sync::Arc;
-    use store::sampling::Journal;
     use wal::Disk;
     use wal::simulated_disk::SimulatedDisk;
 
@@ -362,7 +361,7 @@ mod tests {
             memory_bytes: 1 << 20,
             fingerprint: 0,
         };
-        let (mut kept, _) = Kept::restore(Journal::open(disk.clone()), &rules, 1_000_000);
+        let (mut kept, _) = Kept::restore(disk.clone(), &rules, 1_000_000);
         kept.journal.append(&[Chunk { is_own: true, ..Chunk::default() }], 1_000_000).unwrap();
         let file = disk.list().unwrap().remove(0);
         let peer = Peer::Member("other".to_owned());

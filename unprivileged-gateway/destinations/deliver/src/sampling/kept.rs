@@ -61,9 +61,19 @@ pub(super) fn traces_since(group: &Group) -> impl Iterator<Item = (TraceId, u64)
     group.ids().map(|id| (id, group.since_ms))
 }
 
+fn report_unreadable(error: &std::io::Error) {
+    tracing::error!(%error, "cannot read the journal of tail sampling; waiting spans are sent");
+}
+
 impl Kept {
     /// Reads the recent decisions from the journal. Also returns the unfinished traces, as [`traces_since`] does.
-    pub(super) fn restore(journal: Journal, rules: &Rules, now_ms: u64) -> (Kept, Vec<(TraceId, u64)>) {
+    pub(super) fn restore(
+        files: std::sync::Arc<dyn wal::Disk>,
+        rules: &Rules,
+        now_ms: u64,
+    ) -> (Kept, Vec<(TraceId, u64)>) {
+        let journal = Journal::open(files.clone()).inspect_err(report_unreadable);
+        let unreadable_ms = if journal.is_ok() { 0 } else { now_ms };
         let lifetime_ms = rules.late_ms + rules.give_up_ms() + EXTRA_LIFETIME_MS;
         let mut kept = Kept {
             traces: Recent::new(lifetime_ms, rules.memory_bytes / MEMORY_DIVISOR),
@@ -73,11 +83,11 @@ impl Kept {
                 lifetime_ms: rules.late_ms,
                 bytes_max: rules.memory_bytes / FORGOTTEN_DIVISOR,
             },
-            journal,
+            journal: journal.unwrap_or_else(|_| Journal::empty(files)),
             received: Vec::new(),
             is_caught_up: false,
             failed_ms: 0,
-            unreadable_ms: 0,
+            unreadable_ms,
             started_ms: now_ms,
         };
         let unfinished = kept.load_journal(lifetime_ms, now_ms);
@@ -104,7 +114,7 @@ impl Kept {
                     }
                 }
                 Err(error) => {
-                    tracing::error!(%error, "cannot read the journal of tail sampling; waiting spans are sent");
+                    report_unreadable(&error);
                     self.unreadable_ms = now_ms;
                     break;
                 }

@@ -27,6 +27,7 @@ use std::time::Duration;
 use store::Releases;
 use store::reader::file_lines;
 use store::release::Recipient;
+use store::saved_state::{Awaited, check_files, wait_until_readable};
 use tokio_util::sync::CancellationToken;
 use wal::DestinationId;
 
@@ -97,7 +98,14 @@ impl Component for SamplerSettings {
         let settings = self.clone();
         let releases = releases.clone();
         let stop = stop.clone();
-        let run = async move || Sampler::new(settings, compiled, releases).run(stop).await;
+        let run = async move || {
+            let files = releases.sampler_files(settings.id().name());
+            let what = format!("the decisions of the tail sampling of {}", settings.id());
+            let awaited = wait_until_readable(&what, &stop, || check_files(&*files), |_| ()).await;
+            if !matches!(awaited, Awaited::Stopped) {
+                Sampler::new(settings, compiled, releases).run(stop).await;
+            }
+        };
         Ok(Task::thread(format!("sampler/{}", self.id().name()), run).into())
     }
 

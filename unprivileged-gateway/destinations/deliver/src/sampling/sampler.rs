@@ -27,7 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use store::Releases;
 use store::reader::BATCH_BYTES;
-use store::sampling::{Copier, Journal, Peer};
+use store::sampling::{Copier, Peer};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use wal::{Disk, Durability, Frame};
@@ -78,7 +78,7 @@ impl Sampler {
         let _ = files.remove("partings.json");
         let participants: Participants =
             serde_json::from_slice(&files.read_file(PARTICIPANTS_FILE).unwrap_or_default()).unwrap_or_default();
-        let (kept, unfinished) = Kept::restore(Journal::open(files.clone()), &rules, now_ms);
+        let (kept, unfinished) = Kept::restore(files.clone(), &rules, now_ms);
 
         let streams = open_streams(&settings, &releases, &files, &rules, now_ms);
         let status = initial_status(&settings, &releases, &rules, &streams);

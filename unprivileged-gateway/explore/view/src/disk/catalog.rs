@@ -140,7 +140,8 @@ impl Indexed {
         };
         walker.seek(&self.log, extent.read_from, extent.first_seq);
         let mut has_damage = false;
-        for (_, frame) in &mut reader {
+        for read in &mut reader {
+            let Ok((_, frame)) = read else { return unread };
             if walker.walk(&frame, visitor) {
                 unread = unread.saturating_sub(frame.items.into());
             } else {

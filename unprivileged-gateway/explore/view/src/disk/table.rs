@@ -209,7 +209,11 @@ impl TableWriter {
         };
         walker.seek(log, *read_from, *first_seq);
 
-        while let Some((offset, frame)) = reader.next() {
+        while let Some(read) = reader.next() {
+            let (offset, frame) = match read {
+                Ok(read) => read,
+                Err(error) => return Ok(Err(error)),
+            };
             if reader.take_damage() {
                 self.builder.add_damage();
             }

@@ -17,7 +17,9 @@ use metrics::derived::Instruments;
 use metrics::sum::{Identity, SeriesAggregator};
 use model::envelope::{self, FrameKind};
 use model::signal::Signal;
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -57,9 +59,12 @@ impl Piece {
         self.segment.offsets.end.saturating_sub(self.segment.offsets.start).max(1)
     }
 
-    /// A segment that has been deleted meanwhile has none.
-    fn frames(&self) -> impl Iterator<Item = Frame> {
-        let all = self.log.read_segment(&self.segment, self.segment.offsets.clone()).into_iter().flatten();
+    /// A segment that has been deleted meanwhile has none. They end at a failed read, which is noted in `failure`.
+    fn frames(&self, failure: &OnceCell<io::Error>) -> impl Iterator<Item = Frame> {
+        let note = |error| _ = failure.set(error);
+        let reader = wal::if_present(self.log.read_segment(&self.segment, self.segment.offsets.clone()));
+        let all = reader.map_err(note).ok().flatten().into_iter().flatten();
+        let all = all.map_while(move |read| read.map_err(note).ok());
         let is_wanted =
             |frame: &Frame| self.range.contains(&(frame.appended_at / MS_NS)) && !self.log.is_handed_over(frame.seq);
         all.map(|(_, frame)| frame).filter(is_wanted)
@@ -131,6 +136,8 @@ impl Trial {
 
 struct Scan<'a> {
     files: &'a FileLabels,
+    /// The first read that has failed. The sums are then too low.
+    failure: &'a OnceCell<io::Error>,
     /// The two sides of each WAL, by its signal and its shard.
     passes: BTreeMap<(Signal, usize), [Pass; 2]>,
     trial: Option<Trial>,
@@ -139,7 +146,7 @@ struct Scan<'a> {
     sums: Sums,
 }
 
-/// Returns this node's sums, or why the change is invalid. It blocks.
+/// Returns this node's sums, or why the change is invalid or the WAL cannot be read. It blocks.
 pub fn survey(
     releases: &Releases,
     stages: &Stages,
@@ -149,7 +156,8 @@ pub fn survey(
 ) -> Result<Result<Sums, String>, Stopped> {
     let files = file_lines::labels(config);
     let store = releases.store();
-    let mut scan = match Scan::new(releases, config, survey, &files) {
+    let failure = OnceCell::new();
+    let mut scan = match Scan::new(releases, config, survey, &files, &failure) {
         Ok(scan) => scan,
         Err(why) => return Ok(Err(why)),
     };
@@ -170,6 +178,9 @@ pub fn survey(
     // The small segments leave the rest of their time to the large ones.
     all.sort_by_key(Piece::bytes);
     scan.count_amounts(&all, started + SERIES_TIME + AMOUNTS_TIME, turn)?;
+    if let Some(error) = failure.get() {
+        return Ok(Err(format!("cannot read the WAL: {error}; check the disk, and try again")));
+    }
     let from_ms = scan.sums.held_from_ms.values().copied().min().unwrap_or(0).max(survey.range.start);
     scan.count_made_series(survey.range.end.saturating_sub(from_ms));
     let overflow = |it: process::Overflow| SeriesOverflow { stage: it.stage, metric: it.metric, label: it.label };
@@ -201,7 +212,13 @@ fn held_from_ms(store: &Store, signal: Signal) -> Option<u64> {
 }
 
 impl<'a> Scan<'a> {
-    fn new(releases: &Releases, config: &Config, survey: &Survey, files: &'a FileLabels) -> Result<Scan<'a>, String> {
+    fn new(
+        releases: &Releases,
+        config: &Config,
+        survey: &Survey,
+        files: &'a FileLabels,
+        failure: &'a OnceCell<io::Error>,
+    ) -> Result<Scan<'a>, String> {
         let now_ms = telemetry::unix_ms();
         let mut old = deliveries(config);
         let mut sums = Sums::default();
@@ -230,7 +247,7 @@ impl<'a> Scan<'a> {
                 passes.insert((signal, at), [pass(0, &old)?, pass(1, &new)?]);
             }
         }
-        Ok(Scan { files, passes, trial, has_edge: !config.send.edge.is_empty(), now_ms, sums })
+        Ok(Scan { files, failure, passes, trial, has_edge: !config.send.edge.is_empty(), now_ms, sums })
     }
 
     fn whole_records(&self, signal: Signal) -> WholeRecords {
@@ -249,7 +266,7 @@ impl<'a> Scan<'a> {
         let mut flows = Flows::new();
         let mut scraped_at = HashMap::new();
         'pieces: for piece in pieces {
-            for frame in piece.frames().collect::<Vec<_>>().iter().rev() {
+            for frame in piece.frames(self.failure).collect::<Vec<_>>().iter().rev() {
                 turn.pass()?;
                 if Instant::now() >= deadline {
                     self.sums.is_estimate = true;
@@ -276,7 +293,7 @@ impl<'a> Scan<'a> {
             let mut lines = LineAssembler::new(OTLP_LINE_BYTES, OPEN_LINES_BYTES_MAX);
             let mut flows = Flows::new();
             let mut counted = 0;
-            let mut frames = piece.frames().peekable();
+            let mut frames = piece.frames(self.failure).peekable();
             while let Some(frame) = frames.next_if(|_| counted == 0 || Instant::now() < until) {
                 turn.pass()?;
                 counted += u64::from(frame.items);

@@ -13,6 +13,7 @@ pub use summary::Summary;
 
 use model::envelope::{self, FrameKind, IntakeMetadata};
 use serde::{Deserialize, Serialize};
+use std::io;
 use wal::Frame;
 use wal::inspect::{Entry, Found, LocatedRecord, LogView};
 
@@ -84,10 +85,19 @@ pub fn quarantine_start(view: &LogView) -> u64 {
     view.cursor(&retaining_destination().id()).map_or(0, |cursor| cursor.seq)
 }
 
-/// Returns the frames from sequence number `from` on, both items and markers.
-pub fn frames(view: &LogView, from: u64) -> impl Iterator<Item = Frame> {
+/// Returns the frames from sequence number `from` on, both items and markers. Damaged ones are left out. After
+/// an error the frames are incomplete, so the caller must stop.
+pub fn frames(view: &LogView, from: u64) -> impl Iterator<Item = io::Result<Frame>> {
     view.walk(from).filter_map(|found| match found {
-        Found::Record(LocatedRecord { entry: Entry::Frame(frame), .. }) => Some(*frame),
+        Found::Record(LocatedRecord { entry: Entry::Frame(frame), .. }) => Some(Ok(*frame)),
+        Found::Unreadable(range) if range.may_be_intact => {
+            Some(Err(io::Error::other(format!("the file {} {}", range.file, range.why))))
+        }
         _ => None,
     })
+}
+
+/// Like [`frames`], but it ends before the sequence number `end`.
+pub fn frames_between(view: &LogView, from: u64, end: u64) -> impl Iterator<Item = io::Result<Frame>> {
+    frames(view, from).take_while(move |frame| !frame.as_ref().is_ok_and(|frame| frame.seq >= end))
 }

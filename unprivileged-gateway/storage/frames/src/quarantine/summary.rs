@@ -7,8 +7,9 @@
 //! An *item* holds records that were rejected together. It is *resolved* once it is replayed or purged. A *marker* is a
 //! later frame that resolves items or renames their destination. All items below the *operator's cursor* are resolved.
 
-use super::{Markers, frames, open, quarantine_start};
+use super::{Markers, frames, frames_between, open, quarantine_start};
 use std::collections::{BTreeSet, VecDeque};
+use std::io;
 use wal::Frame;
 use wal::inspect::LogView;
 
@@ -48,8 +49,12 @@ pub struct Summary {
 }
 
 impl Summary {
-    /// Reads what was added since the last call.
-    pub fn update(&mut self, view: &LogView) {
+    /// Reads what was added since the last call. After an error, the next call reads everything again.
+    pub fn update(&mut self, view: &LogView) -> io::Result<()> {
+        self.read_new(view).inspect_err(|_| *self = Summary::default())
+    }
+
+    fn read_new(&mut self, view: &LogView) -> io::Result<()> {
         let start = quarantine_start(view);
         if start >= view.next_seq {
             // The quarantine is empty. Markers refer only to earlier items, so they can be forgotten too.
@@ -58,7 +63,7 @@ impl Summary {
         loop {
             let markers_before = self.markers.count();
             for frame in frames(view, self.upto.max(start)) {
-                self.add(&frame);
+                self.add(&frame?);
             }
             if self.markers.count() == markers_before {
                 break;
@@ -66,7 +71,7 @@ impl Summary {
             // A new marker may change items that are already counted, so counting starts again.
             (self.upto, self.counts, self.destinations) = Default::default();
         }
-        self.begin_at(start, view);
+        self.begin_at(start, view)
     }
 
     pub fn markers(&self) -> &Markers {
@@ -121,7 +126,7 @@ impl Summary {
     }
 
     /// Removes the items below the operator's cursor from the totals.
-    fn begin_at(&mut self, start: u64, view: &LogView) {
+    fn begin_at(&mut self, start: u64, view: &LogView) -> io::Result<()> {
         while self.counts.get(1).is_some_and(|next| next.from <= start) {
             self.counts.pop_front();
         }
@@ -130,10 +135,11 @@ impl Summary {
         let end = self.counts.get(1).map_or(self.upto, |next| next.from);
         if self.counts.front().is_some_and(|first| first.from < start) {
             let mut rest = Count { from: start, ..Count::default() };
-            for frame in frames(view, start).take_while(|frame| frame.seq < end) {
-                rest.add(self.count_item(&frame));
+            for frame in frames_between(view, start, end) {
+                rest.add(self.count_item(&frame?));
             }
             self.counts[0] = rest;
         }
+        Ok(())
     }
 }

@@ -12,6 +12,7 @@
 
 use super::journal::{Entries, Positions, pack, unpack};
 use super::{Derived, Measured, Sums};
+use crate::saved_state::read_at_start;
 use bytes::Bytes;
 use metrics::sum::{Change, SeriesAggregator};
 use model::signal::Signal;
@@ -21,7 +22,7 @@ use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use telemetry::{now, now_ns};
-use wal::Durability;
+use wal::{Durability, ReadError};
 use xxhash_rust::xxh3::xxh3_64;
 
 const FILE: &str = "derived.bin";
@@ -109,16 +110,17 @@ impl Saved {
 }
 
 /// Adds the values in the journal before the positions `until`, or all that are left.
-fn replay_values(measured: &mut Measured, readers: &mut [Entries], until: Option<&Positions>) {
+fn replay_values(measured: &mut Measured, readers: &mut [Entries], until: Option<&Positions>) -> Result<(), ReadError> {
     for entries in readers {
         let end_seq = entries.end_seq(until);
-        while let Some(entry) = entries.next_before(end_seq) {
+        while let Some(entry) = entries.next_before(end_seq)? {
             for (stage, values) in &entry.measured {
                 measured.instruments.add(stage, values, entry.at);
                 measured.has_changed = true;
             }
         }
     }
+    Ok(())
 }
 
 fn push_block(file: &mut Vec<u8>, block: Block) {
@@ -144,23 +146,20 @@ fn blocks(file: &Bytes) -> Option<impl Iterator<Item = Bytes>> {
 
 impl Derived {
     /// Reads the file. It must precede the opening of the WALs, which need [`Derived::pinned_seq`].
-    pub(super) fn load(&self, now_ms: u64) -> io::Result<()> {
+    pub(super) fn load(&self, now_ms: u64) {
         let Sums { aggregator, stages, .. } = &mut *self.sums.lock();
         // Saving removes `EARLIER_FILE`. So if it exists, as after a downgrade, it is newer than `FILE`.
-        if let Ok(earlier) = self.disk.read_file(EARLIER_FILE) {
+        if let Some(earlier) = read_at_start(EARLIER_FILE, || self.disk.read_file(EARLIER_FILE)) {
             if let Some(change) = SeriesAggregator::plan_batch(&earlier, now_ms) {
                 aggregator.apply(change);
             }
-            return Ok(());
+            return;
         }
 
-        let file = match self.disk.read_file(FILE) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            result => Bytes::from(result?),
-        };
+        let Some(file) = read_at_start(FILE, || self.disk.read_file(FILE)).map(Bytes::from) else { return };
         let Some(blocks) = blocks(&file) else {
             tracing::error!("{FILE} is damaged; all derived metrics begin at zero");
-            return Ok(());
+            return;
         };
 
         let mut positions = Positions::new();
@@ -174,7 +173,6 @@ impl Derived {
         *self.saved.lock() =
             Saved { positions: Some(positions), span_positions, file_bytes: file.len() as u64, ..Saved::default() };
         self.has_checkpoint.store(true, Relaxed);
-        Ok(())
     }
 
     fn restore_metrics(&self, aggregator: &mut SeriesAggregator, block: Block) {
@@ -201,13 +199,13 @@ impl Derived {
     }
 
     /// Applies the frames after the saved positions. It must precede every append.
-    pub(crate) fn replay(&self) {
-        let Some(positions) = self.saved.lock().positions.clone() else { return };
+    pub(crate) fn replay(&self) -> Result<(), ReadError> {
+        let Some(positions) = self.saved.lock().positions.clone() else { return Ok(()) };
         let span_positions = self.saved.lock().span_positions.clone();
         if !span_positions.is_empty() {
-            self.replay_spans(&span_positions, &positions);
+            self.replay_spans(&span_positions, &positions)?;
         }
-        self.replay_stages(&positions);
+        self.replay_stages(&positions)
     }
 
     /// Replays the stages `sum` and `metric`.
@@ -215,7 +213,7 @@ impl Derived {
     /// Values may be in any WAL, but changes of sums and exports are only in that of metrics. So one reader follows
     /// those two, and each WAL has another reader for its values. Before an export is repeated, the readers of values
     /// catch up to the positions at which it first ran.
-    fn replay_stages(&self, from: &Positions) {
+    fn replay_stages(&self, from: &Positions) -> Result<(), ReadError> {
         let mut value_readers: Vec<Entries> =
             self.store.logs().filter_map(|shard| Entries::new(&shard.log, from)).collect();
 
@@ -225,12 +223,12 @@ impl Derived {
         if let Some(shard) = self.store.log(Signal::Metrics)
             && let Some(mut sums_and_exports) = Entries::new(&shard.log, from)
         {
-            while let Some(entry) = sums_and_exports.next_before(u64::MAX) {
+            while let Some(entry) = sums_and_exports.next_before(u64::MAX)? {
                 if let Some(change) = entry.sums {
                     self.apply(aggregator, change);
                 }
                 if !entry.exported.is_empty() {
-                    replay_values(measured, &mut value_readers, Some(&entry.positions));
+                    replay_values(measured, &mut value_readers, Some(&entry.positions))?;
                 }
                 for stage in &entry.exported {
                     // The points are already in the WAL. The export is repeated only for its effect on the state.
@@ -238,7 +236,7 @@ impl Derived {
                 }
             }
         }
-        replay_values(measured, &mut value_readers, None);
+        replay_values(measured, &mut value_readers, None)
     }
 
     /// Returns the current end of each WAL.

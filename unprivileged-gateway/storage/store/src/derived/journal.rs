@@ -7,6 +7,7 @@
 //! Inputs and steps may lie in different WALs, so a step stores [`Positions`], by which a replay restores their order.
 
 use crate::reader::BATCH_BYTES;
+use crate::saved_state::READ_RETRY_DELAY;
 use crate::{frame_codec, recipient};
 use bytes::Bytes;
 use metrics::derived::StoredMeasurements;
@@ -14,9 +15,12 @@ use metrics::sum::Change;
 use model::envelope::{self, FrameKind, IntakeMetadata};
 use prost::Message;
 use std::collections::BTreeMap;
-use wal::{Codec, Frame, Log, Reader};
+use std::time::Duration;
+use wal::{Codec, Frame, Log, ReadBatch, ReadError, Reader};
 
 const ADDRESSEE: &str = "derived";
+/// A start waits this long for a read, which is enough for a bad sector to be given up.
+const READ_WAIT: Duration = wal::GIVE_UP_AFTER.saturating_add(Duration::from_secs(10));
 
 /// For each WAL by its name, the first sequence number that a checkpoint or an export does not include.
 pub(super) type Positions = BTreeMap<String, u64>;
@@ -127,7 +131,7 @@ impl Entry {
 
 /// Reads the entries of one WAL in order.
 pub(super) struct Entries {
-    name: String,
+    log: Log,
     reader: Reader,
     /// The frames that have been read, with the next one last.
     ahead: Vec<Frame>,
@@ -138,21 +142,21 @@ impl Entries {
     /// Starts at the WAL's position in `from`. Returns `None` if it has none.
     pub(super) fn new(log: &Log, from: &Positions) -> Option<Entries> {
         let reader = log.search_reader(*from.get(log.name())?);
-        Some(Entries { name: log.name().to_owned(), reader, ahead: Vec::new(), previous: None })
+        Some(Entries { log: log.clone(), reader, ahead: Vec::new(), previous: None })
     }
 
     /// Returns the limit for [`Entries::next_before`] that stops at these positions. Without any, it never stops.
     pub(super) fn end_seq(&self, until: Option<&Positions>) -> u64 {
         match until {
-            Some(positions) => positions.get(&self.name).copied().unwrap_or(0),
+            Some(positions) => positions.get(self.log.name()).copied().unwrap_or(0),
             None => u64::MAX,
         }
     }
 
     /// Returns the next entry if its sequence number is below `until`.
-    pub(super) fn next_before(&mut self, until: u64) -> Option<Entry> {
+    pub(super) fn next_before(&mut self, until: u64) -> Result<Option<Entry>, ReadError> {
         loop {
-            let frame = self.next_frame(until)?;
+            let Some(frame) = self.next_frame(until)? else { return Ok(None) };
             let entry = Entry::of_frame(&frame);
             let seq = frame.seq;
             let previous = self.previous.replace(frame);
@@ -165,21 +169,36 @@ impl Entries {
             {
                 spans.payload = frame_codec::raw_payload(&previous);
             }
-            return Some(entry);
+            return Ok(Some(entry));
         }
     }
 
-    fn next_frame(&mut self, until: u64) -> Option<Frame> {
+    fn next_frame(&mut self, until: u64) -> Result<Option<Frame>, ReadError> {
         while self.ahead.is_empty() {
-            let log = &self.name;
-            let failed =
-                |error: &_| tracing::error!(log, %error, "cannot read the WAL; sums and metrics lack its records");
-            let batch = self.reader.read(BATCH_BYTES).inspect_err(failed).ok()?;
+            let batch = self.read_patiently()?;
             if batch.frames.is_empty() && batch.skipped.is_empty() {
-                return None;
+                return Ok(None);
             }
             self.ahead.extend(batch.frames.into_iter().rev());
         }
-        self.ahead.pop_if(|frame| frame.seq < until)
+        Ok(self.ahead.pop_if(|frame| frame.seq < until))
+    }
+
+    /// The periodic check that gives up bad sectors does not run during a start, so this does its work.
+    fn read_patiently(&mut self) -> Result<ReadBatch, ReadError> {
+        let mut waited = Duration::ZERO;
+        loop {
+            match self.reader.read(BATCH_BYTES) {
+                Err(error) if waited < READ_WAIT && wal::may_be_temporary(&error.source) => {
+                    if waited.is_zero() {
+                        tracing::warn!(%error, "cannot restore the derived metrics; the start waits for the disk");
+                    }
+                }
+                result => return result,
+            }
+            telemetry::clock::sleep(READ_RETRY_DELAY);
+            self.log.retry_failed_reads(READ_RETRY_DELAY);
+            waited += READ_RETRY_DELAY;
+        }
     }
 }

@@ -166,7 +166,7 @@ impl AppendedExport {
 }
 
 impl Derived {
-    pub(crate) fn open(store: &Store, config: &Config) -> std::io::Result<Derived> {
+    pub(crate) fn open(store: &Store, config: &Config) -> Derived {
         let directory = store.directory();
         let clock = store.telemetry().clock();
         let own = directory.node().to_string();
@@ -201,8 +201,8 @@ impl Derived {
         };
 
         derived.registry.lock().advance(clock.now_ms());
-        derived.load(clock.now_ms())?;
-        Ok(derived)
+        derived.load(clock.now_ms());
+        derived
     }
 
     /// Delays the next points by [`RESUME_MS`]. Call it when the sums have been restored.

@@ -13,6 +13,7 @@ use metrics::spans::{Analyzer, CallSettings, Export, Input};
 use model::counted::Counted;
 use model::signal::Signal;
 use telemetry::now_ns;
+use wal::ReadError;
 
 pub(super) struct SpanState {
     pub(super) analyzer: Analyzer,
@@ -83,35 +84,39 @@ impl SpanState {
     }
 
     /// Counts the requests before these positions, or all that are left.
-    fn count_until(&mut self, inputs: &mut [Entries], until: Option<&Positions>) {
+    fn count_until(&mut self, inputs: &mut [Entries], until: Option<&Positions>) -> Result<(), ReadError> {
         for entries in inputs {
             let until = entries.end_seq(until);
-            while let Some(entry) = entries.next_before(until) {
+            while let Some(entry) = entries.next_before(until)? {
                 if let Some(input) = &entry.spans {
                     self.count_again(input, entry.at);
                 }
             }
         }
+        Ok(())
     }
 }
 
 impl Derived {
     /// Applies the requests from the positions `counted` on, and the steps from `positions` on.
-    pub(super) fn replay_spans(&self, counted: &Positions, positions: &Positions) {
+    pub(super) fn replay_spans(&self, counted: &Positions, positions: &Positions) -> Result<(), ReadError> {
         let mut inputs: Vec<Entries> =
             self.store.logs().filter_map(|shard| Entries::new(&shard.log, counted)).collect();
         let mut steps = self.store.log(Signal::Metrics).and_then(|shard| Entries::new(&shard.log, positions));
 
         let state = &mut *self.spans.state.lock();
-        while let Some(entry) = steps.as_mut().and_then(|steps| steps.next_before(u64::MAX)) {
+        while let Some(steps) = &mut steps
+            && let Some(entry) = steps.next_before(u64::MAX)?
+        {
             if let Entry { span_step: Some(step), positions, at, .. } = &entry {
                 // The step must see exactly the requests that had been counted when it first ran.
-                state.count_until(&mut inputs, Some(positions));
+                state.count_until(&mut inputs, Some(positions))?;
                 state.apply(step, *at);
             }
         }
-        state.count_until(&mut inputs, None);
+        state.count_until(&mut inputs, None)?;
         state.analyzer.resume(now_ns());
         state.has_changed = true;
+        Ok(())
     }
 }

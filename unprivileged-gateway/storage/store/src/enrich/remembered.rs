@@ -59,7 +59,7 @@ impl RememberedPods {
     /// Gives the index the pods that an earlier process has saved in `directory`.
     pub fn open(directory: &Path, node: &str, pods: &PodIndex) -> RememberedPods {
         let path = directory.join(FILE);
-        let saved = std::fs::read(&path).ok().and_then(|json| serde_json::from_slice(&json).ok());
+        let saved = crate::saved_state::read_file_at_start(&path).and_then(|json| serde_json::from_slice(&json).ok());
 
         let remembered =
             RememberedPods { path, node: node.to_owned(), pods: pods.clone(), by_uid: saved.unwrap_or_default() };

@@ -371,8 +371,11 @@ impl QuarantineLog {
             return;
         }
 
+        // After a failed read, the old count stays until the next call.
         let Ok(view) = LogView::live(&self.0.log) else { return };
-        summary.update(&view);
+        if summary.update(&view).is_err() {
+            return;
+        }
 
         let cursor = view.cursor(&QuarantineLog::retaining_destination().id()).unwrap_or_default();
         let records = view.items.saturating_sub(cursor.items + summary.total().records);

@@ -35,14 +35,14 @@ impl Totals {
 }
 
 /// Describes what [`QuarantineLog::purge`] would delete.
-pub fn preview_purge(view: &LogView, selection: &Selection) -> PurgeResponse {
+pub fn preview_purge(view: &LogView, selection: &Selection) -> Result<PurgeResponse, Refusal> {
     let mut totals = Totals::default();
-    for item in unresolved(view) {
-        if let Some((header, bytes)) = selection.of(&item) {
+    for item in unresolved(view)? {
+        if let Some((header, bytes)) = selection.of(&item?) {
             totals.add(header, bytes.len());
         }
     }
-    totals.response(false)
+    Ok(totals.response(false))
 }
 
 impl QuarantineLog {
@@ -51,7 +51,9 @@ impl QuarantineLog {
         let mut resolver = Resolver::new(self);
         let mut all = Totals::default();
         let mut unsaved = Totals::default();
-        for item in unresolved(view) {
+        for item in unresolved(view)? {
+            // The items since the last save stay, and have not been counted.
+            let item = item?;
             let selected = selection.of(&item);
             if let Some((header, bytes)) = selected {
                 all.add(header, bytes.len());

@@ -7,7 +7,7 @@
 //! only be deleted from its beginning, so if many resolved items follow an unresolved one, the unresolved items are
 //! copied to the end in order, which gives them new sequence numbers.
 //!
-//! Invariant: an item is released only after its copy is synced.
+//! Invariant: an item is released only after its copy is synced, and never if a read has failed before it.
 //!
 //! Limitations: a crash or a disk failure while copying leaves up to [`COPY_BYTES`] of duplicate items. Markers and
 //! copies may exceed the quarantine's share by a few segments until the copying ends. Everything here blocks on the
@@ -17,6 +17,7 @@ use super::{Header, Markers, QuarantineLog, encoding_failed, frame, head, marker
 use crate::incoming::{Refusal, RefusalReason};
 use bytes::Bytes;
 use frames::quarantine::{frames, quarantine_start};
+use std::io;
 use std::time::{Duration, Instant};
 use telemetry::now_ns;
 use wal::inspect::LogView;
@@ -57,23 +58,33 @@ pub struct StoredItem {
     content: Option<(Header, Bytes)>,
 }
 
-/// Returns the unresolved items, oldest first.
-pub fn unresolved(view: &LogView) -> impl Iterator<Item = StoredItem> {
+fn read_failed(error: io::Error) -> Refusal {
+    refusal(RefusalReason::DiskFailed, format!("cannot read the {QUARANTINE}: {error}; check the disk, and try again"))
+}
+
+/// Returns the unresolved items, oldest first. After an error they are incomplete, so the caller must stop.
+pub fn unresolved(view: &LogView) -> Result<impl Iterator<Item = Result<StoredItem, Refusal>>, Refusal> {
     let start = quarantine_start(view);
     let mut markers = Markers::default();
     for frame in frames(view, start) {
+        let frame = frame.map_err(read_failed)?;
         markers.read(frame.seq, &frame.payload);
     }
 
-    frames(view, start).filter_map(move |frame| {
-        let is_marker = markers.read(frame.seq, &frame.payload);
-        if is_marker || markers.is_resolved(frame.hash) {
-            return None;
-        }
-        let content = open(&frame.payload)
-            .map(|(header, bytes)| (markers.renamed(frame.seq, header), frame.payload.slice_ref(bytes)));
-        Some(StoredItem { frame, content })
-    })
+    Ok(frames(view, start).filter_map(move |frame| match frame {
+        Ok(frame) => unresolved_item(frame, &mut markers).map(Ok),
+        Err(error) => Some(Err(read_failed(error))),
+    }))
+}
+
+fn unresolved_item(frame: Frame, markers: &mut Markers) -> Option<StoredItem> {
+    let is_marker = markers.read(frame.seq, &frame.payload);
+    if is_marker || markers.is_resolved(frame.hash) {
+        return None;
+    }
+    let content = open(&frame.payload)
+        .map(|(header, bytes)| (markers.renamed(frame.seq, header), frame.payload.slice_ref(bytes)));
+    Some(StoredItem { frame, content })
 }
 
 /// A place in the WAL to which the operator's cursor can move.
@@ -150,7 +161,8 @@ impl<'a> Resolver<'a> {
         Ok(())
     }
 
-    fn save(&mut self) -> Result<(), Refusal> {
+    /// Saves the progress so far. Call it instead of [`Resolver::finish`] if the remaining items cannot be read.
+    pub fn save(&mut self) -> Result<(), Refusal> {
         if !self.hashes.is_empty() {
             self.quarantine.mark_resolved(&self.hashes)?;
             self.hashes.clear();
@@ -178,12 +190,17 @@ impl QuarantineLog {
     /// Copies the unresolved items to the end of the WAL and releases the originals, if that frees enough space.
     fn compact(&self) -> Result<(), Refusal> {
         let log = self.log();
-        let view = LogView::live(log)
-            .map_err(|e| refusal(RefusalReason::Closed, format!("cannot read the {QUARANTINE}: {e}")))?;
+        let view = LogView::live(log).map_err(read_failed)?;
         // The segment that holds the cursor is kept whole, including its released items.
         let first_held = log.segment_of(quarantine_start(&view));
-        let held: u64 = frames(&view, first_held).map(|frame| frame.payload.len() as u64).sum();
-        let needed: u64 = unresolved(&view).map(|item| item.frame.payload.len() as u64).sum();
+        let mut held = 0;
+        for frame in frames(&view, first_held) {
+            held += frame.map_err(read_failed)?.payload.len() as u64;
+        }
+        let mut needed = 0;
+        for item in unresolved(&view)? {
+            needed += item?.frame.payload.len() as u64;
+        }
         if held.saturating_sub(needed) < GARBAGE_BYTES_MIN.max(held / GARBAGE_DIVISOR) {
             return Ok(());
         }
@@ -192,19 +209,30 @@ impl QuarantineLog {
         // The copies must not share a segment with the items that will be deleted.
         roll()?;
         let mut copies = Vec::new();
-        for item in unresolved(&view) {
+        let mut copied_upto = Position::default();
+        for item in unresolved(&view)? {
+            let item = match item {
+                Ok(item) => item,
+                // The originals of the copies so far would otherwise stay as duplicates.
+                Err(error) => return self.release_copied(copies, copied_upto).and(Err(error)),
+            };
             copies.push(self.append_copy(&item)?);
+            copied_upto = Position::after(&item.frame);
             if log.pending().bytes >= COPY_BYTES || copies.len() >= HASHES_MAX {
-                self.sync_now(copies.drain(..))?;
-                let Position { seq, items_before } = Position::after(&item.frame);
-                self.release_up_to(seq, items_before);
+                self.release_copied(std::mem::take(&mut copies), copied_upto)?;
             }
         }
 
-        self.sync_now(copies)?;
-        self.release_up_to(view.next_seq, view.items);
+        self.release_copied(copies, Position { seq: view.next_seq, items_before: view.items })?;
         // A segment is deleted once two newer ones exist.
         roll()
+    }
+
+    /// Syncs copies, and then releases the originals before a position.
+    fn release_copied(&self, copies: Vec<u64>, upto: Position) -> Result<(), Refusal> {
+        self.sync_now(copies)?;
+        self.release_up_to(upto.seq, upto.items_before);
+        Ok(())
     }
 
     fn append_copy(&self, StoredItem { frame: stored, content }: &StoredItem) -> Result<u64, Refusal> {

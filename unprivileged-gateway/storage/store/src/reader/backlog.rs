@@ -5,6 +5,7 @@
 
 use crate::incoming::RefusalReason;
 use crate::recipient::Recipient;
+use crate::saved_state::READ_RETRY_DELAY;
 use crate::{DropRule, INTAKE_OFF, Ledger, Outcome, QUARANTINE_FULL, QuarantineItem, QuarantineLog, Store};
 use config::OnQuarantineFull;
 use retry::Backoff;
@@ -13,8 +14,6 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use wal::{Frame, ReadBatch, Reader, Skipped};
 
-/// The pause after a failed read of the WAL.
-pub const READ_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How long a push in flight may continue after the stop signal, so that its response still moves the cursor.
 const GRACE: Duration = Duration::from_secs(1);
 const CHECK_SPACE_EVERY: Duration = Duration::from_secs(1);

@@ -133,9 +133,14 @@ impl ProgressFiles {
         ProgressFiles { disk: store.directory().volume().disk(DIRECTORY), stem: stem(log, id) }
     }
 
-    pub fn read(&self) -> Progress {
-        let bytes = self.disk.read_file(&format!("{}.json", self.stem)).unwrap_or_default();
-        serde_json::from_slice(&bytes).unwrap_or_default()
+    /// A file that is missing or damaged has the default value.
+    fn read_json<T: Default + serde::de::DeserializeOwned>(&self, extension: &str) -> io::Result<T> {
+        let bytes = wal::if_present(self.disk.read_file(&format!("{}.{extension}", self.stem)))?;
+        Ok(serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default())
+    }
+
+    pub fn read(&self) -> io::Result<Progress> {
+        self.read_json("json")
     }
 
     pub fn write(&self, progress: &Progress) -> io::Result<()> {
@@ -143,9 +148,8 @@ impl ProgressFiles {
     }
 
     /// Returns the end of the backlog that the destination last had when any of it was handed over to another member.
-    pub fn handed_over_upto(&self) -> u64 {
-        let bytes = self.disk.read_file(&format!("{}.handed", self.stem)).unwrap_or_default();
-        serde_json::from_slice(&bytes).unwrap_or_default()
+    pub fn handed_over_upto(&self) -> io::Result<u64> {
+        self.read_json("handed")
     }
 
     pub(crate) fn note_hand_over(&self, upto: u64) -> io::Result<()> {
@@ -163,7 +167,8 @@ pub fn read_old(store: &Store, log: &Log, id: &DestinationId, current: &Generati
     }
 
     let name = format!("{}.{}.json", id.as_str().replace('/', "."), log.name());
-    let bytes = store.directory().volume().disk(OLD_DIRECTORY).read_file(&name).ok()?;
+    let bytes =
+        crate::saved_state::read_at_start(&name, || store.directory().volume().disk(OLD_DIRECTORY).read_file(&name))?;
     let OldFile { owner, upto, behind } = serde_json::from_slice(&bytes).ok()?;
 
     // The file identifies its owner by a hash of the registration and the rules.

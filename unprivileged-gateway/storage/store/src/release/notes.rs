@@ -253,12 +253,14 @@ impl Notes {
     pub(super) fn open(storage: &Directory) -> Notes {
         let path = storage.path().join(FILE);
         let disk = storage.volume().disk("");
-        let state = match disk.read_file(FILE).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
-            Ok(wals) => NotesFile { wals, ..NotesFile::default() },
-            Err(error) if error.kind() == io::ErrorKind::NotFound => NotesFile::default(),
-            Err(error) => {
+        let file = crate::saved_state::read_at_start(FILE, || wal::if_present(disk.read_file(FILE)));
+        let is_missing = file == Some(None);
+        let state = match file.flatten().and_then(|bytes| serde_json::from_slice(&bytes).ok()) {
+            Some(wals) => NotesFile { wals, ..NotesFile::default() },
+            None if is_missing => NotesFile::default(),
+            None => {
                 tracing::warn!(
-                    path = %path.display(), %error,
+                    path = %path.display(),
                     "failed to read the notes of releases; records that were held back until now cannot be released"
                 );
                 NotesFile { is_damaged: true, ..NotesFile::default() }

@@ -14,6 +14,7 @@ mod walk;
 pub use verify::{RANGES_MAX, SegmentCheck, Verified};
 pub use walk::{Entry, Found, LocatedRecord, Unreadable, Walk};
 
+use crate::bad_sectors::SegmentFiles;
 use crate::directory::{self, Directory};
 use crate::disk::{Disk, DiskFile, RealDisk, RealFile};
 use crate::group::FramePosition;
@@ -49,8 +50,16 @@ pub enum InspectError {
     #[error("storage directory {} does not exist; check storage.path or --storage", path.display())]
     Missing { path: PathBuf },
     /// The directory or a file in it cannot be read.
-    #[error("cannot read {}: {source}; run this with sudo, or as the user that runs the gateway", path.display())]
+    #[error("cannot read {}: {source}; {}", path.display(), remedy(source))]
     Unreadable { path: PathBuf, source: io::Error },
+}
+
+fn remedy(error: &io::Error) -> &'static str {
+    if crate::may_be_temporary(error) {
+        "check the disk, and try again"
+    } else {
+        "run this with sudo, or as the user that runs the gateway"
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -267,7 +276,7 @@ pub struct LogView {
     pub stale_segments: Vec<String>,
     /// The reason why the WAL accepts no frames, now or at the next start.
     pub frozen: Option<String>,
-    disk: Arc<dyn Disk>,
+    files: Arc<SegmentFiles>,
     segments: Vec<SegmentRange>,
     registered: Vec<RegisteredDestination>,
     /// The WAL, if this process has it open. Its cursors may move and its segments may be deleted during an inspection.
@@ -292,13 +301,14 @@ struct SegmentRange {
 impl LogView {
     fn of_directory(name: &str, disk: Arc<dyn Disk>) -> io::Result<LogView> {
         // The temporary file that recovery would remove stays, because this disk is read-only.
-        let recovered = recover::run(&*disk)?;
+        let files = SegmentFiles::for_inspection(disk);
+        let recovered = recover::run(&files)?;
         // A header states where earlier segments end. Opening a file adds that to `ends`, so all are opened first.
         let mut ends = BTreeMap::new();
         let mut segments = Vec::new();
         let mut segment_files = Vec::new();
         for s in &recovered.segments {
-            segment_files.push(recover::open_segment_file(&*disk, s.n, &mut ends)?);
+            segment_files.push(recover::open_segment_file(&files, s.n, &mut ends)?);
         }
         for (segment_file, s) in segment_files.iter().zip(&recovered.segments) {
             // If a later segment states where this one ends, everything up to there was synced.
@@ -317,7 +327,7 @@ impl LogView {
             payload_bytes: state.bytes,
             stale_segments: stale_numbers.into_iter().map(segment::name).collect(),
             frozen,
-            disk,
+            files,
             segments,
             registered: state.destinations.into_values().collect(),
             live: None,
@@ -338,7 +348,7 @@ impl LogView {
         let mut segments = Vec::new();
         let mut ends = BTreeMap::new();
         for s in &segment_table {
-            match recover::open_segment_file(&*inner.disk, s.n, &mut ends) {
+            match recover::open_segment_file(&inner.files, s.n, &mut ends) {
                 Ok(segment_file) => segments.push(SegmentRange::new(&segment_file, s, s.end, s.end)),
                 Err(e) if e.kind() == io::ErrorKind::NotFound => {}
                 Err(e) => return Err(e),
@@ -352,7 +362,7 @@ impl LogView {
             payload_bytes: totals.bytes,
             stale_segments: Vec::new(),
             frozen: closed,
-            disk: inner.disk.clone(),
+            files: inner.files.clone(),
             segments,
             registered,
             live: Some(log.clone()),

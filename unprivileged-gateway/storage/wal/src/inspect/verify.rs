@@ -39,7 +39,8 @@ impl LogView {
     fn lost_items(&self, segments: &[SegmentCheck]) -> u64 {
         // Deletion goes oldest first, so no segment after one that still exists was deleted during the walk. The
         // cursors are read after that check, so they have passed every segment that was deleted before it.
-        let deleted = segments.iter().take_while(|s| matches!(self.disk.contains(&s.info.file), Ok(false))).count();
+        let deleted =
+            segments.iter().take_while(|s| matches!(self.files.disk().contains(&s.info.file), Ok(false))).count();
         let remaining = &segments[deleted..];
         let needed = self.oldest_needed();
 

@@ -29,6 +29,8 @@ pub struct Unreadable {
     /// Whether the range is below a synced offset, so its contents were acknowledged. Otherwise they may have been.
     pub was_synced: bool,
     pub why: String,
+    /// Whether a read has failed, so that the bytes may be intact. The range then extends to the end of the segment.
+    pub may_be_intact: bool,
 }
 
 /// The contents of an intact WAL record.
@@ -157,13 +159,13 @@ impl<'a> Walk<'a> {
             };
             return unreadable_segment(index, segment, why);
         };
-        let file = match self.view.disk.open(&segment.info.file) {
+        let file = match self.view.files.open(segment.n) {
             Ok(file) => file,
             // The segment was delivered and deleted after the inspection began.
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => return None,
-            Err(e) => return unreadable_segment(index, segment, &format!("cannot be opened: {e}")),
+            Err(e) => return Some(failed_read(index, segment, 0, &format!("cannot be opened: {e}"))),
         };
-        let mut scanner = Scanner::new(file, segment.n, nonce, segment.data_at, segment.info.end);
+        let mut scanner = Scanner::new(file, nonce, segment.data_at, segment.info.end);
         if self.from > segment.info.first_seq {
             self.skip_ahead(segment, nonce, &mut scanner);
         }
@@ -179,7 +181,7 @@ impl<'a> Walk<'a> {
         let listed = || self.view.index.as_ref()?.position_before(&self.view.name, segment.n, nonce, self.from);
         if let Some(p) = known.or_else(listed)
             && p.offset < scanner.end
-            && scanner.is_frame_at(p.offset, p.seq)
+            && matches!(scanner.is_frame_at(p.offset, p.seq), Ok(true))
         {
             scanner.at = scanner.at.max(p.offset);
         }
@@ -191,7 +193,13 @@ impl<'a> Walk<'a> {
         let open = &mut self.open[slot];
         let index = open.index;
         let segment = &self.view.segments[open.index];
-        let step = open.scanner.next();
+        let step = match open.scanner.next() {
+            Ok(step) => step,
+            Err(error) => {
+                let from = self.open.remove(slot).scanner.at;
+                return Some(failed_read(index, segment, from, &format!("cannot be read: {error}")));
+            }
+        };
         if let scan::ScanStep::Record(scanned) = &step {
             self.view.read.fetch_add(scanned.header.record_bytes() as u64, Relaxed);
         }
@@ -201,6 +209,9 @@ impl<'a> Walk<'a> {
                 None
             }
             scan::ScanStep::Marker(_) => None,
+            scan::ScanStep::Bad { from, to } if self.view.files.has_given_up(segment.n, from..to) => {
+                Some(unreadable(index, segment, from, to, "the disk cannot read a sector"))
+            }
             scan::ScanStep::Bad { from, to } => {
                 Some(unreadable(index, segment, from, to, "checksum or length is wrong"))
             }
@@ -259,15 +270,22 @@ fn unreadable_segment(index: usize, segment: &SegmentRange, why: &str) -> Option
     if segment.info.end == 0 { None } else { Some(unreadable(index, segment, 0, segment.info.end, why)) }
 }
 
+impl Unreadable {
+    fn new(index: usize, segment: &SegmentRange, from: u64, to: u64, why: &str) -> Unreadable {
+        let was_synced = from < segment.info.synced;
+        let file = segment.info.file.clone();
+        Unreadable { segment: index, file, from, to, was_synced, why: why.into(), may_be_intact: false }
+    }
+}
+
 fn unreadable(index: usize, segment: &SegmentRange, from: u64, to: u64, why: &str) -> Found {
-    let was_synced = from < segment.info.synced;
+    Found::Unreadable(Unreadable::new(index, segment, from, to, why))
+}
+
+fn failed_read(index: usize, segment: &SegmentRange, from: u64, why: &str) -> Found {
     Found::Unreadable(Unreadable {
-        segment: index,
-        file: segment.info.file.clone(),
-        from,
-        to,
-        was_synced,
-        why: why.into(),
+        may_be_intact: true,
+        ..Unreadable::new(index, segment, from, segment.info.end, why)
     })
 }
 

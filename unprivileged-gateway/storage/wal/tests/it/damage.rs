@@ -17,7 +17,7 @@ fn try_open(disk: &SimulatedDisk, start: u64) -> (Log, Recovery) {
         tail_bytes: 0,
         ..LogOptions::new("logs", NodeId([1; 16]), epoch, Space::new(1 << 30, &["logs"]), Box::new(move || rng.next()))
     };
-    Log::open(Arc::new(disk.clone()), options, 1).unwrap()
+    Log::open_patiently(Arc::new(disk.clone()), options, 1, |_| ()).unwrap()
 }
 
 fn a() -> Destination {
@@ -57,7 +57,10 @@ fn read_back(disk: &SimulatedDisk) -> ReadBack {
     let mut items_skipped = 0;
     let mut last = 0;
     loop {
-        let batch = reader.read(10_000).unwrap();
+        let Ok(batch) = reader.read(10_000) else {
+            log.retry_failed_reads(GIVE_UP_AFTER);
+            continue;
+        };
         reported.extend(batch.skipped.iter().map(|s| (s.from, s.to)));
         items_skipped += batch.skipped.iter().map(|s| s.items).sum::<u64>();
         if batch.frames.is_empty() && batch.skipped.is_empty() {
@@ -93,7 +96,7 @@ fn segments(disk: &SimulatedDisk) -> Vec<(String, usize)> {
 
 #[test]
 #[ignore = "slow"]
-fn one_flipped_bit_loses_only_nearby_frames() {
+fn one_flipped_bit_loses_at_most_one_frame() {
     let disk = written();
     let files = segments(&disk);
     assert!(files.len() >= 4, "{files:?}");
@@ -104,8 +107,7 @@ fn one_flipped_bit_loses_only_nearby_frames() {
         let bit = rng.below(8) as u8;
         let damaged = disk.fork();
         assert!(damaged.flip(name, at, bit));
-        // A lost length costs up to 64 KiB, which is more than one of these segments holds.
-        assert_losses_reported(&read_back(&damaged), 40, &format!("round {round}: {name} byte {at} bit {bit}"));
+        assert_losses_reported(&read_back(&damaged), 1, &format!("round {round}: {name} byte {at} bit {bit}"));
     }
 }
 
@@ -276,7 +278,7 @@ fn a_block_that_fails_between_recovery_and_the_copy_of_the_tail_is_not_copied_as
     });
     let epoch = Epoch { counter: 2, random: 2 };
     let options = LogOptions::new("logs", NodeId([1; 16]), epoch, Space::new(1 << 30, &["logs"]), nonce);
-    let (log, recovery) = Log::open(Arc::new(disk), options, 3).unwrap();
+    let (log, recovery) = Log::open_patiently(Arc::new(disk), options, 3, |_| ()).unwrap();
 
     assert!(recovery.closed.is_none() && !recovery.torn.is_empty());
     let frames = log.reader(1).read(usize::MAX).unwrap().frames;

@@ -13,6 +13,7 @@ mod inspect;
 mod lost_segments;
 mod model;
 mod power_cuts;
+mod read_errors;
 mod sim;
 mod space;
 mod threads;

@@ -10,8 +10,12 @@ mod world;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 fn run(seed: u64) -> Result<(), String> {
+    run_with(seed, false)
+}
+
+fn run_with(seed: u64, has_failing_writes: bool) -> Result<(), String> {
     fastrand::seed(seed);
-    let result = catch_unwind(AssertUnwindSafe(|| world::World::new(seed).run()));
+    let result = catch_unwind(AssertUnwindSafe(|| world::World::new(seed, has_failing_writes).run()));
     result.unwrap_or_else(|panic| Err(format!("panicked: {:?}", panic.downcast_ref::<String>())))
 }
 
@@ -26,6 +30,12 @@ fn a_few_seeds_give_the_numbers_of_the_originals() {
 #[ignore = "slow"]
 fn derived_numbers_equal_those_of_the_originals() {
     crate::for_each_seed("0..40", run);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_failed_write_adds_at_most_its_own_request_once_more() {
+    crate::for_each_seed("0..20", |seed| run_with(seed, true));
 }
 
 /// In these seeds, a delayed sample precedes a reset, or a sample reaches a restarted owner before its sum.

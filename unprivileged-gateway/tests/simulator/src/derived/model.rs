@@ -17,6 +17,8 @@ const EARLY_MS: u64 = 10_000;
 pub(super) struct Model {
     /// The metric, the time and the value of each increase.
     pub(super) acknowledged: Vec<(&'static str, u64, u64)>,
+    /// The same for each request whose write has failed, and which was then sent again.
+    pub(super) refused: Vec<(&'static str, u64, u64)>,
     /// The points of each series by its name and its labels, in the order of their arrival.
     series: BTreeMap<(String, String), Vec<(u64, f64)>>,
     /// The series whose points are deltas.
@@ -86,12 +88,15 @@ impl Model {
             let own = || self.acknowledged.iter().filter(|(of, ..)| *of == name);
             let got = |until_ms: u64| arrived.iter().filter(|it| it.0 <= until_ms).map(|it| it.1).sum::<f64>();
             let sent = |until_ms: u64| own().filter(|it| it.1 <= until_ms).map(|it| it.2).sum::<u64>() as f64;
-            if got(u64::MAX) != sent(u64::MAX) {
+            // A failed write may add its own request once more.
+            let refused = self.refused.iter().filter(|(of, ..)| *of == name).map(|it| it.2).sum::<u64>() as f64;
+            if !(sent(u64::MAX)..=sent(u64::MAX) + refused).contains(&got(u64::MAX)) {
                 return Err(format!("{name} has risen by {} instead of {}", got(u64::MAX), sent(u64::MAX)));
             }
 
             let is_wrong = |at_ms: &u64| !(sent(at_ms - LATE_MS)..=sent(at_ms + EARLY_MS)).contains(&got(*at_ms));
             if name != LINES
+                && self.refused.is_empty()
                 && let Some(at_ms) = own().map(|it| it.1).step_by(7).find(is_wrong)
             {
                 return Err(format!(

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use store::process::Stages;
 use store::{AppendResult, Storage};
 use telemetry::Telemetry;
+use wal::simulated_disk::Fault;
 use wal::simulated_volume::SimulatedVolume;
 use wal::{DestinationId, Directory, Epoch, NodeId};
 
@@ -51,6 +52,8 @@ pub(super) struct World {
     stores_lines: bool,
     has_deltas: bool,
     reloads: u64,
+    /// Whether the disk fails during some requests.
+    has_failing_writes: bool,
 }
 
 /// Runs a future of a store, whose WALs are committed whenever it waits.
@@ -71,9 +74,11 @@ fn commit(storage: &Storage) {
 }
 
 impl World {
-    pub(super) fn new(seed: u64) -> World {
+    pub(super) fn new(seed: u64, has_failing_writes: bool) -> World {
         let mut rng = Rng::with_seed(seed);
         let [is_clustered, joins_paths, stores_lines, has_deltas] = [(); 4].map(|()| rng.bool());
+        // The members of this world do not repeat an exchange that has failed.
+        let is_clustered = is_clustered && !has_failing_writes;
         let pods = (0..PODS).map(Pod::new).collect();
         let (members, model) = Default::default();
         let origin = Instant::now();
@@ -90,6 +95,7 @@ impl World {
             stores_lines,
             has_deltas,
             reloads: 0,
+            has_failing_writes,
         }
     }
 
@@ -208,10 +214,27 @@ impl World {
                     break;
                 }
 
-                finish(&storage, storage.store.wait_synced(receipt)).unwrap();
+                let writes_fail = self.has_failing_writes && self.is_calm() && self.rng.u16(..40) == 0;
+                if writes_fail {
+                    self.fail_writes(number, receipt.signal);
+                }
+                if finish(&storage, storage.store.wait_synced(receipt)).is_err() {
+                    self.trace(format_args!("m{number} has failed to store a request"));
+                    self.model.refused.extend(self.pods[pod].queue.front().map(|request| request.adds));
+                    break;
+                }
+                self.members[number].volume.directory(receipt.signal.name()).disarm();
                 self.model.acknowledged.extend(self.pods[pod].queue.pop_front().map(|request| request.adds));
             }
         }
+    }
+
+    /// Lets the write or the sync of the next commit fail, and also one step of its retry in a new segment.
+    fn fail_writes(&mut self, number: usize, signal: Signal) {
+        let disk = self.members[number].volume.directory(signal.name());
+        let first = self.rng.u64(..2);
+        disk.arm(first, Fault::Fail);
+        disk.arm(first + self.rng.u64(1..4), Fault::Fail);
     }
 
     /// Whether a member may fail now. Limitation: only one fails at a time, and none before all are back.

@@ -18,6 +18,7 @@ use store::history::History;
 use store::{AppendResult, Storage};
 use telemetry::{Telemetry, now_ns};
 use tokio::time::{Instant, sleep};
+use wal::simulated_disk::Outage;
 use wal::simulated_volume::SimulatedVolume;
 use wal::{Directory, Epoch, NodeId};
 
@@ -55,6 +56,8 @@ struct Member {
     process: Option<(Storage, Supervisor)>,
     /// The time of its next start, or of the last one while it runs. It is `u64::MAX` once it has left.
     start_ms: u64,
+    /// The time until which its disk cannot be read.
+    unreadable_until_ms: u64,
 }
 
 pub(super) struct World {
@@ -109,6 +112,10 @@ impl World {
                 return Err("stuck: spans stay undecided or unsent".into());
             }
             for number in 0..self.members.len() {
+                if self.members[number].unreadable_until_ms <= now_ms {
+                    self.members[number].unreadable_until_ms = 0;
+                    self.members[number].volume.set_outage(None);
+                }
                 let Member { process, start_ms, starts, .. } = &self.members[number];
                 // A new member that cannot reach the cluster is never ready.
                 let is_apart = self.stores().next().is_none() || !self.shared.lock().cut_off.is_empty();
@@ -155,7 +162,7 @@ impl World {
 
     fn join(&mut self) {
         let volume = SimulatedVolume::new(self.rng.u64(..));
-        self.members.push(Member { volume, starts: 0, process: None, start_ms: 0 });
+        self.members.push(Member { volume, starts: 0, process: None, start_ms: 0, unreadable_until_ms: 0 });
     }
 
     async fn start(&mut self, number: usize) {
@@ -172,17 +179,21 @@ impl World {
         config.storage.max = 64 << 20;
         config.storage.shards = self.shards;
         config.storage.retain.insert(Signal::Traces, Duration::from_secs(3_600));
+        // With so little memory for the newest frames, the sampler reads from the disk.
+        let budget = Budget::new(std::mem::replace(&mut config.memory.budget, 8 << 10));
         let now_ms = self.now_ms();
         let member = &mut self.members[number];
         member.starts += 1;
         member.start_ms = now_ms;
         let epoch = Epoch { counter: member.starts, random: fastrand::u64(..) };
         let directory = Directory::simulated(member.volume.clone(), NodeId([number as u8 + 1; 16]), epoch);
-        let storage = Storage::simulated(directory, &config, Telemetry::new()).unwrap();
+        let Ok(storage) = Storage::simulated(directory, &config, Telemetry::new()) else { return };
+        if !self.is_gentle && self.rng.u8(..4) == 0 {
+            self.fail_reads(number);
+        }
         let network = || Network { member: number, shared: self.shared.clone(), seen: Mutex::default() };
         storage.releases.samplers().set_peers(Box::new(network()));
         self.shared.lock().running.insert(number, storage.releases.samplers().clone());
-        let budget = Budget::new(config.memory.budget);
         let services = DeliveryServices {
             store: storage.store.clone(),
             offers: storage.offers.clone(),
@@ -228,6 +239,9 @@ impl World {
         let lasts_ms = self.rng.u64(..if self.is_gentle { 4_000 } else { 30_000 });
         let is_whole = self.shared.lock().cut_off.is_empty();
         self.totals.faults += 1;
+        if !self.is_gentle && self.rng.u8(..4) == 0 {
+            self.fail_reads(number);
+        }
         match if self.is_roll_out { 4 } else { self.rng.u8(..9) } {
             // A member that is down could not tell a step forward from the time that has passed.
             8 if self.members.iter().all(|member| member.process.is_some() || member.start_ms == u64::MAX) => {
@@ -247,8 +261,10 @@ impl World {
                 self.members[number].start_ms = self.now_ms() + lasts_ms;
             }
             3 if self.members.len() < MEMBERS_MAX && is_whole => self.join(),
-            // A hand-over needs a network that mostly works.
-            4 if self.shared.lock().loss <= 20 => self.leave(number, &running).await,
+            // A hand-over needs a network that mostly works, and a disk that does.
+            4 if self.shared.lock().loss <= 20 && self.members[number].unreadable_until_ms == 0 => {
+                self.leave(number, &running).await
+            }
             kind => {
                 self.healed_ms = self.now_ms() + lasts_ms;
                 let mut shared = self.shared.lock();
@@ -260,6 +276,13 @@ impl World {
                 self.trace(format_args!("for {lasts_ms} ms: loss {}, cut off {:?}", shared.loss, shared.cut_off));
             }
         }
+    }
+
+    fn fail_reads(&mut self, number: usize) {
+        let lasts_ms = self.rng.u64(1..10_000);
+        self.trace(format_args!("m{number} cannot read its disk for {lasts_ms} ms"));
+        self.members[number].unreadable_until_ms = self.now_ms() + lasts_ms;
+        self.members[number].volume.set_outage(Some(Outage::Reads));
     }
 
     async fn stop(&mut self, number: usize) {

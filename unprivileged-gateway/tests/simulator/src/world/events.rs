@@ -4,14 +4,12 @@ use super::World;
 use crate::hand_over::{self, Interruption};
 use crate::member::{Member, Process};
 use crate::oracle::{self, Setback};
-use crate::records::{Form, find_markers};
 use crate::scenario::{Change, Event};
 use crate::settings::{Destination, Protocol, Settings};
 use component::STOP_TIMEOUT;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use store::hand_over::Agreement;
-use wal::Disk;
 use wal::simulated_disk::Fault;
 
 /// The time until the supervisor has noticed and replaced a thread that hangs.
@@ -23,7 +21,9 @@ impl World<'_> {
         if self.members[member].process.is_none() {
             return;
         }
+        self.end_hangs();
         match event {
+            Event::SyncHangs { seconds } => self.hang_sync(member, seconds),
             Event::Reload(backend, change) => {
                 self.change(backend, change);
                 self.reload_all().await;
@@ -55,6 +55,13 @@ impl World<'_> {
                 self.disk_fails();
                 let disks = self.members[member].volume.disks();
                 disks[self.rng.usize(..disks.len())].arm(self.rng.u64(..6), Fault::Fail);
+            }
+            Event::DiskOutage { outage, seconds } => self.begin_outage(member, outage, seconds),
+            Event::ReadErrors => self.fail_some_reads(member),
+            Event::BadSector => self.break_sector(member),
+            Event::Replay => {
+                let store = self.members[member].process.as_ref().unwrap().storage.store.clone();
+                self.empty_quarantine(&store);
             }
             Event::Damage => self.damage(member),
             Event::Panic => self.panic(member).await,
@@ -220,11 +227,8 @@ impl World<'_> {
             self.reload(other).await;
         }
         self.stop(member).await;
-        let successor = self.hand_over(member, usize::MAX);
         let store = self.members[member].process.as_ref().unwrap().storage.store.clone();
-        if successor.is_some() {
-            self.empty_quarantine(&store);
-        }
+        let successor = self.hand_over(member, usize::MAX).filter(|_| self.empty_quarantine(&store));
         self.end(member);
         let Some(successor) = successor else { return };
         let offers = self.members[successor].process.as_ref().unwrap().storage.store.offers();
@@ -258,40 +262,10 @@ impl World<'_> {
         oracle.excuse_delays_for(Duration::from_secs(30));
     }
 
-    fn disk_fails(&mut self) {
-        let mut oracle = self.oracle.lock();
-        oracle.all_have_failed();
-        oracle.may_reset_sums = true;
-    }
-
-    pub(super) fn set_disk_full(&self, member: usize, is_full: bool) {
-        for disk in self.members[member].volume.disks() {
-            disk.set_capacity(is_full.then(|| disk.used()));
-        }
-    }
-
-    /// Changes a bit of a record in the first shard of a WAL.
-    fn damage(&mut self, member: usize) {
-        let form = self.scenario.load.forms[self.rng.usize(..self.scenario.load.forms.len())];
-        let disk = self.members[member].volume.directory(form.signal().name());
-        let mut names = disk.list().unwrap_or_default();
-        names.retain(|name| name.ends_with(".seg"));
-        // A recovery takes damage in the newest segment for a write that was interrupted.
-        names.pop();
-        let Some(name) = self.rng.choice(names).filter(|_| !self.settings.compresses) else { return };
-        let content = disk.content(&name).unwrap_or_default();
-        let Some(id) = self.rng.choice(find_markers(&content)) else { return };
-        let mut oracle = self.oracle.lock();
-        if oracle.record(id).form != Form::FileLines {
-            disk.flip(&name, memchr::memmem::find(&content, crate::records::marker(id).as_bytes()).unwrap(), 1);
-            oracle.trace(|| format!("record {id} is damaged"));
-            oracle.damage(id);
-        }
-    }
-
-    /// Ends all faults, and gives every member all destinations with their right addresses.
+    /// Ends all faults but outages of disks, and gives every member all destinations with their right addresses.
     pub(super) async fn heal(&mut self) {
         self.oracle.lock().trace(|| "EVENT: everything heals".into());
+        self.end_hangs();
         for destination in &mut self.settings.destinations {
             destination.has_wrong_path = false;
             destination.is_configured = true;

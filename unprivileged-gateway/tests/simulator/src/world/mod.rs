@@ -1,5 +1,6 @@
 //! Plays a scenario: offers records, lets time pass, and gives the oracle what it needs.
 
+mod disk_faults;
 mod events;
 mod load;
 
@@ -34,6 +35,8 @@ pub(crate) struct Totals {
     /// The second in which a request was last refused.
     pub(crate) last_refused_s: u64,
     pub(crate) seconds: u64,
+    /// The seconds in which an intake was closed because a sync hung.
+    pub(crate) hung_seconds: u64,
     /// The longest delay of a tenant that works.
     pub(crate) delay: Duration,
     /// The maximum memory that delivery has had.
@@ -50,6 +53,7 @@ impl Totals {
         self.damaged += run.damaged;
         self.refused += run.refused;
         self.seconds += run.seconds;
+        self.hung_seconds += run.hung_seconds;
         self.delay = self.delay.max(run.delay);
         self.memory_bytes = self.memory_bytes.max(run.memory_bytes);
     }
@@ -110,10 +114,14 @@ impl World<'_> {
             self.offer_until(end).await;
         }
         self.heal().await;
+        self.outlast_outages().await?;
         let healed_at = self.second();
         let has_edge = self.settings.destinations.iter().any(|destination| destination.protocol == Protocol::Edge);
-        let deadline = healed_at + if has_edge { EDGE_DRAIN_SECONDS_MAX } else { DRAIN_SECONDS_MAX };
-        while self.members.iter().any(|member| member.process.as_ref().is_none_or(|process| process.has_backlog())) {
+        let drain_seconds = if has_edge { EDGE_DRAIN_SECONDS_MAX } else { DRAIN_SECONDS_MAX };
+        // An operator sets the records that fail aside one after the other.
+        let deadline = healed_at + drain_seconds * if self.scenario.load.poison_per_mille > 0 { 4 } else { 1 };
+        let is_behind = |member: &Member| member.process.as_ref().is_none_or(|process| process.has_backlog());
+        while self.members.iter().any(is_behind) {
             if self.second() > deadline {
                 let ledgers: Vec<_> =
                     self.members.iter().flat_map(|it| &it.process).flat_map(|it| it.ledgers()).collect();
@@ -125,6 +133,20 @@ impl World<'_> {
         }
         self.tick().await?;
         self.finish()
+    }
+
+    /// Waits until every disk is available, and then repeats the last reload, which an outage may have prevented.
+    async fn outlast_outages(&mut self) -> Result<(), String> {
+        let available_at = self.members.iter().map(|member| member.outage_until).max().unwrap_or(0);
+        if available_at < self.second() {
+            return Ok(());
+        }
+        while self.second() <= available_at {
+            self.pass(Duration::from_secs(1)).await;
+            self.tick().await?;
+        }
+        self.heal().await;
+        Ok(())
     }
 
     fn second(&self) -> u64 {
@@ -156,14 +178,21 @@ impl World<'_> {
             if self.full_until[number] <= self.second() {
                 self.set_disk_full(number, false);
             }
+            if self.members[number].outage_until <= self.second() {
+                self.members[number].volume.set_outage(None);
+            }
             if self.members[number].process.is_none() && self.members[number].returns_at <= self.second() {
                 self.start(number).await;
             }
             if self.second().is_multiple_of(self.settings.max_delay_s) {
                 self.commit(number);
             }
+            self.check_hang(number);
             let Some(process) = &mut self.members[number].process else { continue };
-            store::watch::check_destinations(&process.storage.releases, &process.config);
+            // This check may wait for a commit.
+            if process.hung_commit.is_none() {
+                store::watch::check_destinations(&process.storage.releases, &process.config);
+            }
             process.supervisor.check();
             self.check(number);
         }
@@ -204,11 +233,13 @@ impl World<'_> {
         }
     }
 
-    /// Gives the oracle the records in a quarantine, and purges it.
-    fn empty_quarantine(&self, store: &Store) {
-        let view = store.quarantine_view().unwrap();
+    /// Gives the oracle the records in a quarantine, and purges it. Returns whether it could be read.
+    fn empty_quarantine(&self, store: &Store) -> bool {
+        let Ok(view) = store.quarantine_view() else { return false };
         let mut resolver = Resolver::new(store.quarantine());
-        for item in unresolved(&view) {
+        let Ok(items) = unresolved(&view) else { return false };
+        for item in items {
+            let Ok(item) = item else { return false };
             let (header, bytes) = Selection::default().of(&item).expect("a quarantined item should be readable");
             let is_snappy = ["loki", "remote_write"].contains(&header.format.as_str());
             let plain =
@@ -221,6 +252,7 @@ impl World<'_> {
             let _ = resolver.note(&item, true);
         }
         let _ = resolver.finish(&view);
+        true
     }
 
     fn finish(mut self) -> Result<Totals, String> {

@@ -106,7 +106,7 @@ impl StoppedStorage {
         let disk = self.directory.disk(name).map_err(Failure::storage)?;
         let nonce = Box::new(|| fastrand::u64(..));
         let options = LogOptions::new(name, self.directory.node(), self.directory.epoch(), self.space.clone(), nonce);
-        Log::open(disk, options, now_ns()).map(|(log, _)| log).map_err(Failure::storage)
+        Log::open_patiently(disk, options, now_ns(), std::thread::sleep).map(|(log, _)| log).map_err(Failure::storage)
     }
 }
 

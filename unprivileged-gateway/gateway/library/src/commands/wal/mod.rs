@@ -281,7 +281,8 @@ impl Source {
             }
             Source::Directory(inspection) => {
                 let list = |view| log_json::quarantine_list(&view, &mut Summary::default(), limit, None);
-                Ok(WithJson::new(quarantine_of(inspection)?.map(list).unwrap_or_default()))
+                let listed = quarantine_of(inspection)?.map(list).transpose().map_err(Failure::storage)?;
+                Ok(WithJson::new(listed.unwrap_or_default()))
             }
         }
     }
@@ -307,9 +308,11 @@ impl Source {
                 ClientError::Refused { status: 404, .. } => missing(),
                 e => unavailable(e),
             }),
-            Source::Directory(inspection) => quarantine_of(inspection)?
-                .and_then(|view| log_json::quarantine_show(&view, &mut Summary::default(), id))
-                .ok_or_else(missing),
+            Source::Directory(inspection) => {
+                let view = quarantine_of(inspection)?.ok_or_else(missing)?;
+                let item = log_json::quarantine_show(&view, &mut Summary::default(), id).map_err(Failure::storage)?;
+                item.ok_or_else(missing)
+            }
         }
     }
 }

@@ -28,7 +28,7 @@ pub(super) fn purge(
         }
         Source::Directory(inspection) => match quarantine_of(inspection)? {
             Some(_) if is_confirmed => purge_stopped(config, inspection, selection)?,
-            Some(view) => preview_purge(&view, selection),
+            Some(view) => preview_purge(&view, selection).map_err(Failure::storage)?,
             None => PurgeResponse::default(),
         },
     };

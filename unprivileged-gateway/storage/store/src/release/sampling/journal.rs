@@ -33,13 +33,23 @@ fn file_name(begun_ms: u64) -> String {
 }
 
 impl Journal {
-    pub fn open(disk: Arc<dyn Disk>) -> Journal {
-        let entry = |name: String| {
-            let begun_ms = u64::from_str_radix(name.strip_suffix(SUFFIX)?, 16).ok()?;
-            Some((begun_ms, disk.open(&name).ok()?.len().ok()?))
-        };
-        let files = disk.list().unwrap_or_default().into_iter().filter_map(entry).collect();
-        Journal { disk, files, open: None }
+    pub fn open(disk: Arc<dyn Disk>) -> io::Result<Journal> {
+        let mut files = BTreeMap::new();
+        for name in disk.list()? {
+            let Some(Ok(begun_ms)) = name.strip_suffix(SUFFIX).map(|hex| u64::from_str_radix(hex, 16)) else {
+                continue;
+            };
+            // A running sampler may have removed the file since it was listed.
+            if let Some(file) = wal::if_present(disk.open(&name))? {
+                files.insert(begun_ms, file.len()?);
+            }
+        }
+        Ok(Journal { disk, files, open: None })
+    }
+
+    /// Returns a journal that ignores the existing files.
+    pub fn empty(disk: Arc<dyn Disk>) -> Journal {
+        Journal { disk, files: BTreeMap::new(), open: None }
     }
 
     pub fn end(&self) -> JournalPosition {

@@ -60,7 +60,8 @@ impl Releases {
     fn retire_sampler_files(&self, config: &Config) {
         let volume = self.store.directory().volume();
         let sampled: Vec<_> = config.send.otlp.iter().filter(|(_, to)| to.tail_sampling.is_some()).collect();
-        for name in volume.directories(SAMPLER) {
+        // After a failure, the directories are found again at the next reload or start.
+        for name in volume.directories(SAMPLER).unwrap_or_default() {
             if sampled.iter().any(|(own, _)| **own == name) {
                 continue;
             }

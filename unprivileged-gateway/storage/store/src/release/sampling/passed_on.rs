@@ -72,7 +72,10 @@ impl AppliedDecisions {
 
         let window = *late_window + MARGIN;
         let since_ms = clock.now_ms().saturating_sub(2 * window.as_millis() as u64);
-        let keys = Journal::open(releases.sampler_files(name)).applied_since(since_ms).ok()?;
+        let keys = Journal::open(releases.sampler_files(name)).and_then(|journal| journal.applied_since(since_ms));
+        let warn =
+            |error: &_| tracing::warn!(%error, "cannot read the journal of tail sampling; spans may be sent twice");
+        let keys = keys.inspect_err(warn).ok()?;
         Some(AppliedDecisions { copier, passed_seq, since_ns: clock.earliest_within(window.as_nanos() as u64), keys })
     }
 

@@ -79,7 +79,7 @@ impl Sample {
 
 impl Releases {
     /// Reads the spans that have arrived since `from_ms`, the newest segment first, until the deadline. It blocks.
-    pub fn survey(&self, summariser: &Summariser, from_ms: u64, deadline: Instant) -> Sample {
+    pub fn survey(&self, summariser: &Summariser, from_ms: u64, deadline: Instant) -> std::io::Result<Sample> {
         let mut sample = Sample { from_ms, ..Sample::default() };
         let logs = self.store.shards(Signal::Traces).iter().map(|shard| &shard.log);
         let mut segments: Vec<_> = logs.flat_map(|log| log.segments().into_iter().map(move |it| (log, it))).collect();
@@ -96,11 +96,14 @@ impl Releases {
             }
 
             // A segment that has been deleted meanwhile is no longer stored.
-            let frames = log.read_segment(&segment, segment.offsets.clone()).into_iter().flatten();
-            for (_, frame) in frames.filter(|(_, frame)| !is_copy(frame) && !log.is_handed_over(frame.seq)) {
-                sample.add_frame(&frame, summariser, from_ms);
+            let Some(frames) = wal::if_present(log.read_segment(&segment, segment.offsets.clone()))? else { continue };
+            for read in frames {
+                let (_, frame) = read?;
+                if !is_copy(&frame) && !log.is_handed_over(frame.seq) {
+                    sample.add_frame(&frame, summariser, from_ms);
+                }
             }
         }
-        sample
+        Ok(sample)
     }
 }

@@ -1,0 +1,98 @@
+//! Notices a commit that does not return, as on a frozen file system or a disk that is detached.
+//!
+//! Every write to a WAL happens under one lock. [`crate::Log::check_for_hang`] watches that lock from another thread. While
+//! one holder has had it for [`HANG_AFTER`], the intake counts as closed. It opens when the holder lets go.
+//!
+//! Limitation: frames that were appended before the intake has closed keep waiting for their sync.
+
+use parking_lot::{Mutex, MutexGuard};
+use std::ops::{Deref, DerefMut};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::{Duration, Instant};
+
+/// A commit may need three syncs, and on a disk that is only slow each of them may take several seconds.
+pub const HANG_AFTER: Duration = Duration::from_secs(30);
+
+/// A mutex whose state can be watched without taking it.
+pub(crate) struct WatchedMutex<T> {
+    value: Mutex<T>,
+    /// It is incremented when the lock is taken and when it is released, so an odd number identifies one holder.
+    turn: AtomicU64,
+    /// The last turn that was found to hang.
+    hung_turn: AtomicU64,
+    /// The turn of the last check, and the time at which it was first seen.
+    seen: Mutex<Option<(u64, Instant)>>,
+}
+
+pub(crate) struct WatchedGuard<'a, T> {
+    value: MutexGuard<'a, T>,
+    turn: &'a AtomicU64,
+}
+
+fn is_held(turn: u64) -> bool {
+    !turn.is_multiple_of(2)
+}
+
+impl<T> WatchedMutex<T> {
+    pub(crate) fn new(value: T) -> WatchedMutex<T> {
+        WatchedMutex { value: Mutex::new(value), turn: 0.into(), hung_turn: 0.into(), seen: Mutex::new(None) }
+    }
+
+    pub(crate) fn lock(&self) -> WatchedGuard<'_, T> {
+        let value = self.value.lock();
+        self.turn.fetch_add(1, SeqCst);
+        WatchedGuard { value, turn: &self.turn }
+    }
+
+    /// Notes a holder that earlier calls have seen for [`HANG_AFTER`], and logs the start and the end of its hang.
+    pub(crate) fn check(&self, log: &str, now: Instant) {
+        let turn = self.turn.load(SeqCst);
+        let mut seen = self.seen.lock();
+        let Some((_, since)) = seen.filter(|(seen_turn, _)| *seen_turn == turn) else {
+            if is_held(self.hung_turn.swap(0, SeqCst)) {
+                tracing::warn!(log, "the disk responds again");
+            }
+            *seen = Some((turn, now));
+            return;
+        };
+
+        if !is_held(turn) || now.saturating_duration_since(since) < HANG_AFTER {
+            return;
+        }
+        if self.hung_turn.swap(turn, SeqCst) != turn
+            && let Some(why) = self.hang_reason()
+        {
+            tracing::error!(log, why, "intake is closed");
+        }
+    }
+
+    /// Returns why the intake is closed, if the holder of the lock hangs.
+    pub(crate) fn hang_reason(&self) -> Option<String> {
+        let hung_turn = self.hung_turn.load(SeqCst);
+        if !is_held(hung_turn) || hung_turn != self.turn.load(SeqCst) {
+            return None;
+        }
+        Some(format!("the disk has not finished a write or sync for over {} s", HANG_AFTER.as_secs()))
+    }
+}
+
+impl<T> Drop for WatchedGuard<'_, T> {
+    fn drop(&mut self) {
+        self.turn.fetch_add(1, SeqCst);
+    }
+}
+
+impl<T> Deref for WatchedGuard<'_, T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.value
+    }
+}
+
+impl<T> DerefMut for WatchedGuard<'_, T> {
+    fn deref_mut(&mut self) -> &mut T {
+        &mut self.value
+    }
+}
