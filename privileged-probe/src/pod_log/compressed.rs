@@ -60,6 +60,18 @@ pub(super) struct Compressed {
     survey: Option<Survey>,
 }
 
+/// Reads all bytes of a file, and discards them.
+fn read_through(file: &File) -> io::Result<()> {
+    let mut buffer = vec![0; 64 << 10];
+    let mut offset = 0;
+    loop {
+        match std::os::unix::fs::FileExt::read_at(file, &mut buffer, offset)? {
+            0 => return Ok(()),
+            len => offset += len as u64,
+        }
+    }
+}
+
 impl Compressed {
     pub(super) fn new(decompressor: Arc<Decompressor>) -> Compressed {
         Compressed { decompressor, job: None, failures: 0, head: None, survey: None }
@@ -99,7 +111,7 @@ impl Compressed {
         let bytes = self.reply(file, Request::Survey(offsets.to_vec()))?;
         match Survey::decode(&bytes).filter(covers) {
             Some(survey) => Ok(self.survey.insert(survey).clone()),
-            None => Err(self.fail()),
+            None => Err(self.fail(file)),
         }
     }
 
@@ -112,13 +124,13 @@ impl Compressed {
             *from = offset;
         }
         let bytes = self.receive(file, Request::Read(offset), len)?.get(..len).map(<[u8]>::to_vec);
-        bytes.ok_or_else(|| self.fail())
+        bytes.ok_or_else(|| self.fail(file))
     }
 
     fn reply(&mut self, file: &File, request: Request) -> io::Result<Vec<u8>> {
         let reply = self.receive(file, request, REPLY_BYTES_MAX)?.strip_suffix(&[COMPLETE]).map(<[u8]>::to_vec);
         self.job = None;
-        reply.ok_or_else(|| self.fail())
+        reply.ok_or_else(|| self.fail(file))
     }
 
     /// Returns the output of a request once it has `len` bytes or the process has exited.
@@ -138,8 +150,12 @@ impl Compressed {
     }
 
     /// Counts a process that gave no complete reply. Returns `WouldBlock` while another attempt is allowed.
-    fn fail(&mut self) -> io::Error {
+    fn fail(&mut self, file: &File) -> io::Error {
         self.job = None;
+        // The process cannot say why it has ended. An error of the disk may pass, so it is no failure of the file.
+        if let Err(error) = read_through(file) {
+            return error;
+        }
         self.failures += 1;
         if self.failures < FAILURES_MAX {
             ErrorKind::WouldBlock.into()

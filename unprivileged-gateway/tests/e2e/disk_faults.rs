@@ -83,7 +83,7 @@ async fn a_device_that_fails_during_delivery_and_a_start_loses_nothing() {
     let sent = backlog().await;
     let failing = FailingDevice::of(&disk, &wal);
     sink.fault(Fault::default());
-    wait_for_log(&setup, "failed to read the WAL");
+    wait_for_log(&setup, "cannot read the WAL");
     drop(failing);
     assert_eq!(sent.verdict(&sink).lost, 0);
     eventually("the WAL is open", TIMEOUT, || gateway.ready());

@@ -122,14 +122,14 @@ async fn a_support_archive_lists_its_files_and_holds_no_secret_from_any_source()
 
     let file = setup.write();
     let valid = fs::read_to_string(&file).expect("read the configuration");
-    for error in ["scrap: {}\n", "process: [ \"hunter2-unclosed\n"] {
+    for error in ["scrap: {}\n", "process: [ \"hunter2-unclosed\n", "x: { password: a,hunter2 }\n"] {
         fs::write(&file, format!("{valid}{error}")).expect("write the configuration");
         let mut support = Command::new(e2e::binary("gateway"));
         let out = support.args(["support", "-c"]).arg(&file).arg("-o").arg(&archive).output().expect("run the command");
         assert!(out.status.success(), "{error}: {out:?}");
         let unpacked = Command::new("tar").arg("-xzOf").arg(&archive).output().expect("run the command");
         let text = String::from_utf8_lossy(&unpacked.stdout);
-        let has_all = ["error: ", "otlp/away", "\"needs_restart\""].iter().all(|held| text.contains(held));
+        let has_all = ["error at ", "otlp/away", "\"needs_restart\""].iter().all(|held| text.contains(held));
         assert!(has_all && !text.contains("hunter2") && !text.contains(token.trim()), "{error}: {text}");
     }
 }

@@ -53,7 +53,12 @@ impl OpenFiles {
 
         // Forget the refusals of names that are gone, so that they are logged again if they return.
         let refused: HashSet<(&Name, &str)> = scanned.refused.iter().map(|(name, why)| (name, why.name())).collect();
-        self.refusals.retain(|(name, why), _| refused.contains(&(name, *why)) || self.by_name.contains_key(name));
+        // A deleted file whose reads fail stays in the report while it is open.
+        let failing = self.failing.keys().filter_map(|inode| self.open.get(inode));
+        let failing: HashSet<Name> = failing.map(|file| (file.place, file.path.clone())).collect();
+        self.refusals.retain(|(name, why), _| {
+            refused.contains(&(name, *why)) || self.by_name.contains_key(name) || failing.contains(name)
+        });
         for (name, why) in scanned.refused {
             self.refuse(name, why, UNKNOWN_SIZE, now);
         }

@@ -2,7 +2,8 @@
 //!
 //! After an error of the disk, a file stays open at its position and is read again at every poll, so that it is not
 //! lost if it is deleted meanwhile. Its container's later files wait for it, but for at most [`WAIT_MS`]. It is then
-//! closed, like a file that has failed in another way, and scans open it again at growing intervals.
+//! closed, like a file that has failed in another way, and scans open it again at growing intervals. A deleted
+//! file cannot be opened again, so its unread bytes are then counted as dropped.
 
 use super::{Inode, OpenFiles};
 use crate::pod_log::now::Now;
@@ -39,9 +40,17 @@ impl OpenFiles {
         self.note_waiting(inode, Refusal::Unreadable, now);
 
         let is_disk_error = error.raw_os_error().is_some();
-        if !is_disk_error || now.mono - first_ms >= WAIT_MS {
-            self.close_file(inode, ipc::UNREADABLE, false, sink, now);
+        if is_disk_error && now.mono - first_ms < WAIT_MS {
+            return;
         }
+        if let Some(file) = self.open.get(&inode).filter(|file| file.is_deleted()) {
+            // The size of an archive's text is unknown if it could not be read.
+            let bytes = if file.compressed.is_some() { file.unread_text().max(file.len) } else { file.unread_text() };
+            let path = self.places[file.place].absolute(&file.path);
+            tracing::error!(?path, bytes, %error, "dropping the unread text of a deleted log file that cannot be read");
+            *self.dropped.entry(Refusal::Unreadable.name()).or_default() += bytes;
+        }
+        self.close_file(inode, ipc::UNREADABLE, false, sink, now);
     }
 
     /// Whether a closed file has failed, and has since waited for as long as it had failed before.

@@ -151,13 +151,17 @@ impl DeliverySettings {
     ) -> Option<Progress> {
         let what = format!("the saved state of {}", self.id());
         let read = || Ok((files.read()?, files.handed_over_upto()?, encoders.find_saved()?));
-        let report = |error: &_| ledger.failed(format!("cannot read {what}: {error}"), READ_RETRY_DELAY);
+        let report =
+            |error: &_| ledger.failed(format!("{} {what}: {error}", store::saved_state::CANNOT_READ), READ_RETRY_DELAY);
         match wait_until_readable(&what, stop, read, report).await {
             Awaited::Read((progress, handed_over_upto, saved_tenants)) => {
                 encoders.restore(saved_tenants, handed_over_upto);
                 Some(progress)
             }
-            Awaited::GivenUp => Some(files.read().unwrap_or_default()),
+            Awaited::GivenUp => {
+                encoders.restore_what_is_readable(files.handed_over_upto().unwrap_or(0));
+                Some(files.read().unwrap_or_default())
+            }
             Awaited::Stopped => None,
         }
     }

@@ -102,6 +102,15 @@ impl TenantEncoders {
         self.were_readable = true;
     }
 
+    /// Like [`TenantEncoders::restore`], after a file has been given up. The others keep their effect.
+    pub(crate) fn restore_what_is_readable(&mut self, handed_over_upto: u64) {
+        let StatePlace { volume, directory, .. } = &self.place;
+        if self.have_state() && !self.default_tenant.is_empty() {
+            self.saved_tenants = volume.directories(&format!("{directory}/{TENANTS}")).unwrap_or_default();
+        }
+        self.place.handed_over_upto = handed_over_upto;
+    }
+
     /// Whether an encoder may have a wrong state, because its checkpoint could not be read. Nothing more may then be
     /// encoded. The loop ends, and the next one waits until the checkpoints can be read.
     pub(crate) fn have_failed(&self) -> bool {

@@ -146,6 +146,18 @@ impl Findings {
         out.chars().map(|c| if is_hidden(c) && c != '\n' { '\u{fffd}' } else { c }).collect()
     }
 
+    /// Returns a line with the position of each error, and nothing that is written there.
+    pub fn places(&self) -> String {
+        let mut out = String::new();
+        for finding in self.all.iter().filter(|finding| finding.severity == Severity::Error) {
+            let _ = match finding.place.and_then(|place| Some((place, self.sources.get(place.source)?))) {
+                Some((place, source)) => writeln!(out, "error at {}:{}:{}", source.name, place.line, place.column + 1),
+                None => writeln!(out, "error without a position"),
+            };
+        }
+        out + "`gateway check` prints the messages, which may quote a secret.\n"
+    }
+
     fn render_one(&self, finding: &Finding, out: &mut String) {
         let word = if finding.severity == Severity::Error { "error" } else { "warning" };
         let _ = writeln!(out, "{word}: {}", finding.message);

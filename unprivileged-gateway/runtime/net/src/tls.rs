@@ -1,7 +1,7 @@
 //! TLS for listeners, with certificates that can be renewed at run time.
 //!
-//! New files are used only if they are valid; otherwise the old ones stay and the error is logged. The whole server
-//! configuration is swapped at once, so certificate, key and client CAs always belong together. An open
+//! New files are used only if they are valid; otherwise the old ones stay and the error is logged. A certificate is
+//! replaced only together with its key, but a broken pair does not delay a revocation, nor the reverse. An open
 //! connection keeps its configuration, but is closed if a new `client_ca_file` refuses its client.
 
 pub use crate::certificate::TlsError;
@@ -51,6 +51,7 @@ pub struct Server {
 struct SeenFiles {
     versions: Vec<Option<FileVersion>>,
     are_in_use: bool,
+    identity: Arc<CertifiedKey>,
 }
 
 #[derive(Debug)]
@@ -64,8 +65,10 @@ pub enum ReloadOutcome {
 impl Server {
     pub fn load(files: &ServerTls, alpn: &[&[u8]]) -> Result<Arc<Server>, TlsError> {
         let alpn: Vec<Vec<u8>> = alpn.iter().map(|name| name.to_vec()).collect();
-        let seen = SeenFiles { versions: file_versions(files), are_in_use: true };
-        let (config, verifier) = read(files, &alpn)?;
+        let versions = file_versions(files);
+        let seen = SeenFiles { versions, are_in_use: true, identity: Arc::new(identity(files)?) };
+        let verifier = verifier_of(files)?;
+        let config = server_config(files, seen.identity.clone(), &verifier, &alpn)?;
         Ok(Arc::new(Server {
             files: files.clone(),
             alpn,
@@ -108,17 +111,27 @@ impl Server {
             return ReloadOutcome::Unchanged;
         }
 
-        let result = read(&self.files, &self.alpn);
-        *seen = SeenFiles { versions, are_in_use: result.is_ok() };
+        let result = self.reload(&mut seen.identity, have_changed);
+        (seen.versions, seen.are_in_use) = (versions, result.is_ok());
         match result {
-            Ok((config, verifier)) => {
-                self.current.store(Arc::new(config));
-                self.verifier.send_replace(verifier);
-                ReloadOutcome::Renewed
-            }
+            Ok(()) => ReloadOutcome::Renewed,
             Err(error) if have_changed => ReloadOutcome::Kept(error),
             Err(_) => ReloadOutcome::Unchanged,
         }
+    }
+
+    /// Uses those files that are valid, and returns the error of any other.
+    fn reload(&self, identity_in_use: &mut Arc<CertifiedKey>, have_changed: bool) -> Result<(), TlsError> {
+        let renewed = identity(&self.files).map(|identity| *identity_in_use = Arc::new(identity));
+        if renewed.is_err() && (!have_changed || self.files.client_ca_file.is_none()) {
+            return renewed;
+        }
+        let read = verifier_of(&self.files);
+        let verifier = read.as_ref().map_or_else(|_| self.verifier.borrow().clone(), Clone::clone);
+
+        self.current.store(Arc::new(server_config(&self.files, identity_in_use.clone(), &verifier, &self.alpn)?));
+        self.verifier.send_replace(verifier);
+        renewed.and(read.map(drop))
     }
 
     /// Checks the files every [`CHECK_EVERY`]; never returns.
@@ -142,12 +155,20 @@ fn file_versions(files: &ServerTls) -> Vec<Option<FileVersion>> {
     paths.into_iter().flatten().map(|path| FileVersion::of(path)).collect()
 }
 
-fn read(files: &ServerTls, alpn: &[Vec<u8>]) -> Result<(ServerConfig, Verifier), TlsError> {
-    let own = SingleCertAndKey::from(identity(files)?);
+fn verifier_of(files: &ServerTls) -> Result<Verifier, TlsError> {
+    files.client_ca_file.as_deref().map(client_verifier).transpose()
+}
+
+fn server_config(
+    files: &ServerTls,
+    identity: Arc<CertifiedKey>,
+    verifier: &Verifier,
+    alpn: &[Vec<u8>],
+) -> Result<ServerConfig, TlsError> {
+    let own = SingleCertAndKey::from(identity);
     let builder = ServerConfig::builder_with_provider(certificate::provider()).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| TlsError::pair(files, error))?;
-    let verifier = files.client_ca_file.as_deref().map(client_verifier).transpose()?;
-    let builder = match &verifier {
+    let builder = match verifier {
         None => builder.with_no_client_auth(),
         Some(verifier) => builder.with_client_cert_verifier(verifier.clone()),
     };
@@ -157,7 +178,7 @@ fn read(files: &ServerTls, alpn: &[Vec<u8>]) -> Result<(ServerConfig, Verifier),
         // Senders of syslog never read. Closing a socket with unread tickets would discard their unsent messages.
         config.send_tls13_tickets = 0;
     }
-    Ok((config, verifier))
+    Ok(config)
 }
 
 /// Returns the verifier for a `client_ca_file`, which may also hold lists of revoked certificates.

@@ -23,6 +23,8 @@ pub const GIVE_UP_AFTER: Duration = Duration::from_secs(180);
 pub(crate) const SECTOR_BYTES: u64 = 4096;
 /// Further sectors are noted when one of these has become readable or has been given up.
 const FAILING_MAX: usize = 256;
+/// The rest of a segment is searched for further bad sectors in pieces of this size.
+const SEARCH_BYTES: usize = 256 << 10;
 /// The number of segments that are read in order to find out whether the disk works.
 const CONTROL_SEGMENTS: usize = 4;
 
@@ -118,13 +120,17 @@ impl SegmentFiles {
     pub(crate) fn retry(&self, elapsed: Duration) -> Retried {
         let mut retried = Retried::default();
         // The list is copied, so that no reader waits for these reads.
-        let before = self.failing.lock().clone();
-        if before.is_empty() {
+        let mut before = self.failing.lock().clone();
+        let noted = before.len();
+        if noted == 0 {
             return retried;
         }
 
         let disk_works = self.disk_works();
         let mut still_failing = Vec::new();
+        if disk_works {
+            before.append(&mut self.find_more(&before));
+        }
         for mut bad in before.iter().cloned() {
             if !self.fails_again(&mut bad, disk_works, elapsed) {
                 continue;
@@ -147,8 +153,35 @@ impl SegmentFiles {
             self.given_up.lock().push(bad);
         }
         // Readers only add to the end of the list.
-        self.failing.lock().splice(..before.len(), still_failing);
+        self.failing.lock().splice(..noted, still_failing);
         retried
+    }
+
+    /// Returns the other bad sectors of each segment that has its first failure, so that all of them share one wait. A
+    /// reader would meet them only one after another.
+    fn find_more(&self, known: &[BadRange]) -> Vec<BadRange> {
+        let mut found = Vec::new();
+        for first in known.iter().filter(|bad| bad.failed_for.is_zero()) {
+            let is_other = |bad: &BadRange| bad.segment == first.segment && bad.offsets != first.offsets;
+            if known.iter().any(is_other) {
+                continue;
+            }
+            let Ok(file) = self.disk.open(&segment::name(first.segment)) else { continue };
+            if is_readable(&*file, first.offsets.start) {
+                continue;
+            }
+            let len = file.len().unwrap_or(0);
+            let mut offset = end_of_bad_sectors(&*file, first.offsets.start..len);
+            while known.len() + found.len() < FAILING_MAX
+                && let Some(start) = next_bad_sector(&*file, offset..len)
+            {
+                offset = end_of_bad_sectors(&*file, start..len);
+                if !self.has_given_up(first.segment, start..offset) {
+                    found.push(BadRange { segment: first.segment, offsets: start..offset, failed_for: Duration::ZERO });
+                }
+            }
+        }
+        found
     }
 
     /// Reads a range again, and updates its extent and its time. Returns false if it is readable or deleted.
@@ -200,6 +233,20 @@ impl SegmentFiles {
 
 fn is_readable(file: &dyn DiskFile, sector: u64) -> bool {
     file.read_at(&mut [0; SECTOR_BYTES as usize], sector).is_ok()
+}
+
+fn next_bad_sector(file: &dyn DiskFile, offsets: Range<u64>) -> Option<u64> {
+    let mut buffer = vec![0; SEARCH_BYTES];
+    for start in offsets.clone().step_by(SEARCH_BYTES) {
+        if file.read_at(&mut buffer, start).is_ok() {
+            continue;
+        }
+        let mut sectors = (start..offsets.end.min(start + SEARCH_BYTES as u64)).step_by(SECTOR_BYTES as usize);
+        if let Some(sector) = sectors.find(|sector| !is_readable(file, *sector)) {
+            return Some(sector);
+        }
+    }
+    None
 }
 
 /// Returns the offset of the first readable sector of a range whose first sector has failed, or the end of its last

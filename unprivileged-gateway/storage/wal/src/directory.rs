@@ -38,6 +38,9 @@ pub enum DirectoryError {
         path: PathBuf,
         source: io::Error,
     },
+    /// A file in the directory cannot be read.
+    #[error("cannot read {}: {source}; check the disk and the file's owner and permissions", path.display())]
+    Unreadable { path: PathBuf, source: io::Error },
     /// A new directory cannot be created for lack of space.
     #[error("cannot create storage directory {}: {source}; free space or change storage.path", path.display())]
     Full {
@@ -207,7 +210,7 @@ pub(crate) fn load(path: &Path, name: &'static str, magic: [u8; 4]) -> Result<Op
     let b = match std::fs::read(&path) {
         Ok(b) => b,
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(source) => return Err(DirectoryError::Unwritable { path, source }),
+        Err(source) => return Err(DirectoryError::Unreadable { path, source }),
     };
     let whole = b.len() == 24 && b[..4] == magic && crc32c::crc32c(&b[..20]).to_le_bytes() == b[20..];
     match b.get(4..20).and_then(|value| value.try_into().ok()) {

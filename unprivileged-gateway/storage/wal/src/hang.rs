@@ -1,14 +1,15 @@
 //! Notices a commit that does not return, as on a frozen file system or a disk that is detached.
 //!
-//! Every write to a WAL happens under one lock. [`crate::Log::check_for_hang`] watches that lock from another thread. While
-//! one holder has had it for [`HANG_AFTER`], the intake counts as closed. It opens when the holder lets go.
+//! Every write to a WAL happens under one lock. [`crate::Log::check_for_hang`] watches that lock from another thread.
+//! While one holder has had it for [`HANG_AFTER`], the intake counts as closed. It opens when the holder lets go. The
+//! other WALs on the disk close too, because their next commits would hang in the same way.
 //!
 //! Limitation: frames that were appended before the intake has closed keep waiting for their sync.
 
 use parking_lot::{Mutex, MutexGuard};
 use std::ops::{Deref, DerefMut};
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
 
 /// A commit may need three syncs, and on a disk that is only slow each of them may take several seconds.
@@ -23,6 +24,8 @@ pub(crate) struct WatchedMutex<T> {
     hung_turn: AtomicU64,
     /// The turn of the last check, and the time at which it was first seen.
     seen: Mutex<Option<(u64, Instant)>>,
+    /// Whether another WAL on the same disk hangs.
+    pub(crate) does_neighbour_hang: AtomicBool,
 }
 
 pub(crate) struct WatchedGuard<'a, T> {
@@ -36,7 +39,8 @@ fn is_held(turn: u64) -> bool {
 
 impl<T> WatchedMutex<T> {
     pub(crate) fn new(value: T) -> WatchedMutex<T> {
-        WatchedMutex { value: Mutex::new(value), turn: 0.into(), hung_turn: 0.into(), seen: Mutex::new(None) }
+        let (turn, hung_turn, seen, does_neighbour_hang) = Default::default();
+        WatchedMutex { value: Mutex::new(value), turn, hung_turn, seen, does_neighbour_hang }
     }
 
     pub(crate) fn lock(&self) -> WatchedGuard<'_, T> {
@@ -67,10 +71,14 @@ impl<T> WatchedMutex<T> {
         }
     }
 
-    /// Returns why the intake is closed, if the holder of the lock hangs.
-    pub(crate) fn hang_reason(&self) -> Option<String> {
+    pub(crate) fn does_holder_hang(&self) -> bool {
         let hung_turn = self.hung_turn.load(SeqCst);
-        if !is_held(hung_turn) || hung_turn != self.turn.load(SeqCst) {
+        is_held(hung_turn) && hung_turn == self.turn.load(SeqCst)
+    }
+
+    /// Returns why the intake is closed, if the holder of this lock or of a neighbour's hangs.
+    pub(crate) fn hang_reason(&self) -> Option<String> {
+        if !self.does_holder_hang() && !self.does_neighbour_hang.load(SeqCst) {
             return None;
         }
         Some(format!("the disk has not finished a write or sync for over {} s", HANG_AFTER.as_secs()))

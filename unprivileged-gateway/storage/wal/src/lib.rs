@@ -86,6 +86,7 @@ pub use hang::HANG_AFTER;
 pub use index::Index;
 pub use log::{EarliestTime, Log, LogOptions, Outcome, PendingBytes, ROLL_AGE_NS, RecentFrames, TAIL_BYTES};
 pub use merged_reader::{MergedItem, MergedReader};
+pub use open::DISK_WAIT;
 pub use open::OpenError;
 pub use origin::{Epoch, FileKey, FrameOrigin, NodeId, Stream, Watermark};
 pub use reader::{ReadBatch, ReadError, Reader, SkipReason, Skipped};

@@ -343,6 +343,16 @@ impl Log {
         self.0.committer.check(self.name(), now);
     }
 
+    /// Whether a commit of this WAL was found to hang, and has not returned since.
+    pub fn hangs(&self) -> bool {
+        self.0.committer.does_holder_hang()
+    }
+
+    /// Closes or opens the intake because of another WAL on the same disk.
+    pub fn set_neighbour_hangs(&self, hangs: bool) {
+        self.0.committer.does_neighbour_hang.store(hangs, std::sync::atomic::Ordering::SeqCst);
+    }
+
     /// Reads the sectors again that have failed, and gives up those that have done so for [`crate::GIVE_UP_AFTER`].
     /// `elapsed` is the time since the previous call. It blocks on the disk, and calls must not overlap.
     pub fn retry_failed_reads(&self, elapsed: Duration) {

@@ -34,8 +34,8 @@ use std::time::Duration;
 const RECOVERY_RETRIES: u32 = 2;
 /// The pause between attempts to open a WAL that cannot be read.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// The time for which [`Log::open_patiently`] waits for a disk that cannot be read at all.
-const DISK_WAIT: Duration = Duration::from_secs(30);
+/// The time for which a start waits for a disk that cannot be read at all.
+pub const DISK_WAIT: Duration = Duration::from_secs(30);
 const NO_RESERVE: &str = "the disk is full, so the reserve cannot be allocated";
 
 /// The reason why a WAL cannot be opened. A WAL on a failing disk does open, with its intake closed.

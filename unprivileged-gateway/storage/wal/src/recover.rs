@@ -148,7 +148,7 @@ pub(crate) fn run(files: &Arc<SegmentFiles>) -> io::Result<RecoveredLog> {
     let mut segment_files = Vec::new();
     let mut ends = BTreeMap::new();
     for n in &numbers {
-        segment_files.push(open_segment_file(files, *n, &mut ends)?);
+        segment_files.push(open_segment_file(files, *n, &mut ends).map_err(in_segment(*n))?);
     }
     drop_stale_segments(&mut segment_files, &mut recovered);
     recovered.report.segments = segment_files.len();
@@ -161,6 +161,11 @@ pub(crate) fn run(files: &Arc<SegmentFiles>) -> io::Result<RecoveredLog> {
     apply_markers(&names, recovered.newest, &mut walk.state);
     finish(&mut recovered, walk, base, &segment_files);
     Ok(recovered)
+}
+
+/// Returns a function that adds the name of segment `n` to an error.
+fn in_segment(n: u64) -> impl Fn(io::Error) -> io::Error {
+    move |error| io::Error::new(error.kind(), format!("{}: {error}", segment::name(n)))
 }
 
 /// Adds an entry for each file to `segments`. A segment before the base is walked only if its end is not stated.
@@ -178,7 +183,7 @@ fn walk_segments(
             segments.push(segment_from_header(segment_file, end));
         } else {
             walk.first_walked.get_or_insert(i);
-            segments.push(walk.walk_segment(segment_file, stated_end, base)?);
+            segments.push(walk.walk_segment(segment_file, stated_end, base).map_err(in_segment(segment_file.n))?);
         }
     }
     Ok(walk)
@@ -271,7 +276,7 @@ fn drop_stale_segments(segment_files: &mut Vec<SegmentFile>, recovered: &mut Rec
 /// Returns the newest segment that has an intact snapshot below its recorded end.
 fn find_base(segment_files: &[SegmentFile], ends: &BTreeMap<u64, u64>) -> io::Result<Option<u64>> {
     for file in segment_files.iter().rev() {
-        if has_snapshot(file, ends.get(&file.n).copied())? {
+        if has_snapshot(file, ends.get(&file.n).copied()).map_err(in_segment(file.n))? {
             return Ok(Some(file.n));
         }
     }

@@ -36,6 +36,11 @@ impl Counters {
             }
 
             let (unit, lifetime) = match finding.kind {
+                // Damage is counted in sectors and ranges. The destinations that miss records count those.
+                Kind::WalDamaged => {
+                    telemetry.problems().note(finding, LOSS_LIFETIME);
+                    continue;
+                }
                 Kind::StageFailing => (Unit::RecordsAffected, EVENT_LIFETIME),
                 Kind::RecordsUnaccounted => (Unit::RecordsAffected, LOSS_LIFETIME),
                 _ => (Unit::RecordsLost, LOSS_LIFETIME),
@@ -67,11 +72,15 @@ fn totals(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<(Finding, u64
         }
     }
 
-    for ((log, damage), count) in telemetry.damage() {
-        let text = format!("a part of it cannot be read ({})", damage.replace('_', " "));
+    let mut damage_by_log = std::collections::BTreeMap::new();
+    for ((log, _), count) in telemetry.damage() {
+        *damage_by_log.entry(log).or_insert(0) += count;
+    }
+    for (log, count) in damage_by_log {
+        let text = "a part of it cannot be read";
         let remedy = "Run `gateway wal verify` to list the affected records, and check the disk.";
         let finding = Finding::new(Kind::WalDamaged, format!("the {log} WAL"), text, remedy);
-        totals.push((finding.caused_by(format!("{log} {damage}")), count));
+        totals.push((finding.caused_by(log), count));
     }
 
     // A line that is not in the format of `parse` is ordinary, and is kept.

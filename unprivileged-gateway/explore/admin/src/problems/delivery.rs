@@ -139,6 +139,10 @@ fn outage(to: &DestinationStatus, now_ms: u64) -> Option<Finding> {
     }
 
     let error = to.last_error.as_ref().map_or("no response", |error| &error.text);
+    if error.starts_with(store::saved_state::CANNOT_READ) {
+        let remedy = "Check the disk of `storage.path`. Delivery continues when it can be read.";
+        return Some(Finding::new(Kind::DestinationDown, to.info.label(), error, remedy).since(since_ms));
+    }
     Some(Finding::new(Kind::DestinationDown, to.info.label(), format!("it is down: {error}"), remedy).since(since_ms))
 }
 

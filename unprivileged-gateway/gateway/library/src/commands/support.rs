@@ -116,11 +116,12 @@ pub fn run(
     }
 }
 
-/// A file with errors is left out, because its secrets cannot be told from its other text.
+/// A file with errors is left out, because its secrets cannot be told from its other text. So are the messages, which
+/// quote that text.
 fn configuration(loaded: &Loaded, errors: Option<&Findings>) -> Vec<ArchiveEntry> {
     if let Some(errors) = errors {
-        let about = "why the configuration cannot be loaded";
-        return vec![ArchiveEntry { name: "config-errors.txt", about, text: errors.render() }];
+        let about = "where the configuration has errors";
+        return vec![ArchiveEntry { name: "config-errors.txt", about, text: errors.places() }];
     }
     vec![
         ArchiveEntry { name: "config.yaml", about: "the configuration, with secrets masked", text: loaded.yaml() },

@@ -142,6 +142,19 @@ fn a_patient_start_waits_half_a_minute_for_the_disk() {
 }
 
 #[test]
+fn the_bad_sectors_of_a_segment_share_one_wait_of_a_start() {
+    let disk = written();
+    let newest = disk.list().unwrap().into_iter().filter(|name| name.ends_with(".seg")).max().unwrap();
+    for sector in [1, 3, 5] {
+        disk.fail_reads(&newest, sector);
+    }
+    let waited = Cell::new(Duration::ZERO);
+    let sleep = |pause| waited.set(waited.get() + pause);
+    let (log, _) = Log::open_patiently(Arc::new(disk.clone()), options(2), 1, sleep).unwrap();
+    assert_eq!((waited.get(), log.stats().damage["sectors"]), (GIVE_UP_AFTER, 3));
+}
+
+#[test]
 fn a_destination_that_was_registered_twice_keeps_its_earlier_cursor() {
     let disk = written();
     let log = open(&disk, 2);

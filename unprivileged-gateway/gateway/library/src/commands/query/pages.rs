@@ -46,7 +46,7 @@ impl Warnings {
         }
         if searched.unreadable > 0 {
             let records = counted(searched.unreadable, "record");
-            writeln!(err, "warning: skipped {records} that became unreadable through deletion or damage")?;
+            writeln!(err, "warning: skipped {records} that cannot be read: deleted, damaged, or on a disk that fails")?;
         }
         Ok(())
     }

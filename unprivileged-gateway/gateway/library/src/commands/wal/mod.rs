@@ -227,7 +227,12 @@ impl Source {
             Failure(Exit::Unavailable, format!("{} is locked by {name}: {detail}", path.display()))
         };
         let client = Client::new(config).map_err(|e| locked_error(&e))?;
-        let storage = remote_stats(&client).map_err(|e| locked_error(&e))?.body.storage;
+        let storage = match remote_stats(&client) {
+            Ok(stats) => stats.body.storage,
+            // The gateway has a fault of its own, such as a disk that fails.
+            Err(error @ ClientError::Refused { status: 500.., .. }) => return Err(unavailable(error)),
+            Err(error) => return Err(locked_error(&error)),
+        };
         if pid.is_some() && storage.pid != pid {
             let other = if storage.path.is_empty() { "another directory" } else { &storage.path };
             let address = client.address();

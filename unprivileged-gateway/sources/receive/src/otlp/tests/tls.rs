@@ -120,8 +120,10 @@ async fn an_open_connection_is_closed_when_its_client_is_no_longer_accepted() ->
         connections.push((client, tokio::spawn(async move { served.read_u8().await.ok() })));
     }
 
+    // A renewal that lacks its key must not delay this.
+    std::fs::write(&files.cert_file, leaf(&staying, &["localhost"]).0)?;
     std::fs::write(&ca_file, staying.pem())?;
-    assert!(matches!(server.check(), ReloadOutcome::Renewed));
+    assert!(matches!(server.check(), ReloadOutcome::Kept(_)));
     let mut read = Vec::new();
     for (mut client, served) in connections {
         let _ = client.write_u8(7).await;
