@@ -98,6 +98,39 @@ let
     in
     unit ? ImportCredential || lib.any (key: lib.any provides (lib.toList (unit.${key} or [ ]))) keys;
   usesSettings = options.services.bulkhead.gateway.configFile.highestPrio == (lib.mkOptionDefault null).priority;
+  # Returns the keys that a definition of `settings` sets, each as a list of names.
+  keysOf =
+    key: value:
+    if lib.isType "merge" value then
+      lib.concatMap (keysOf key) value.contents
+    else if lib.isType "if" value then
+      lib.optionals value.condition (keysOf key value.content)
+    else if lib.isType "override" value then
+      keysOf key value.content
+    else if lib.isAttrs value && value != { } && !(value ? _type) && !lib.isStringLike value then
+      lib.concatLists (lib.mapAttrsToList (name: keysOf (key ++ [ name ])) value)
+    else
+      lib.optional (key != [ ]) key;
+  # Beside `configFile`, some keys still tell the module what that file needs of the firewall and of the unit.
+  listenerKeys = [
+    "http[.]listen"
+    "receive[.](otlp[.](grpc|http)|(edge|loki|remote_write)([.]listen)?|edge[.](join|listen_tcp))"
+    "receive[.]syslog[.][^.]+([.](tcp|udp))?"
+    "send[.]prometheus[.][^.]+([.]listen)?"
+  ];
+  clusterKeys = [ "http[.]listen" "cluster([.](enabled|listen|transport|hand_over_port))?" ];
+  keysOfUnit =
+    [ "scrape[.]containers" ]
+    ++ lib.optionals (cfg.openFirewall || hasPrivilegedPort) listenerKeys
+    ++ lib.optionals (cfg.openClusterFirewall || hasPrivilegedPort) clusterKeys;
+  isOfUser = definition: dirOf (toString definition.file) != toString ./.;
+  ignoredKeys = lib.pipe options.services.bulkhead.gateway.settings.definitionsWithLocations [
+    (lib.filter (definition: !usesSettings && isOfUser definition))
+    (lib.concatMap (definition: keysOf [ ] definition.value))
+    (map (lib.concatStringsSep "."))
+    (lib.filter (key: !lib.any (pattern: builtins.match pattern key != null) keysOfUnit))
+    lib.unique
+  ];
   usedCredentials = lib.optionals usesSettings (lib.unique (credentialsIn cfg.settings));
   # systemd's specifiers, such as %S, may stand for absolute paths.
   isAbsolute = path: builtins.match "[/%].*" path != null;
@@ -144,6 +177,15 @@ in
                 description = ''
                   How long a record may wait for its sync if no sender waits for it, and until it is sent to another
                   gateway, from 100ms to 1m. Higher values save writes to the disk and bytes on the link. Null means 1s.
+                '';
+              };
+              options.wait_for_clock = mkOption {
+                type = types.nullOr types.str;
+                default = null;
+                example = "10m";
+                description = ''
+                  For how long after a boot logs and scrapes wait until the clock is set, from 10s to 1d. They then get
+                  their true times. With null, nothing waits and no time is corrected.
                 '';
               };
             });
@@ -299,7 +341,11 @@ in
       default = if cfg.checkConfig && canRun then checked else generated;
       defaultText = lib.literalMD "generated from `settings`";
       example = lib.literalExpression "./gateway.yaml";
-      description = "The configuration file. Set this to use your own file instead of `settings`.";
+      description = ''
+        The configuration file. Set this to use your own file instead of `settings`. Then `settings` may only repeat
+        what the module must know of that file: the addresses for the firewall, a port below 1024, and
+        `scrape.containers = { }`.
+      '';
     };
 
     checkConfig = mkOption {
@@ -320,6 +366,9 @@ in
         The files of secrets, by name. systemd reads them as root and makes them available only to the gateway, as
         `/run/credentials/bulkhead-gateway.service/NAME`. Use that path for a key that ends in `_file`. For
         `tenant_tokens`, use a directory outside the Nix store that only the group `bulkhead` can read.
+        systemd copies the files when the service starts, so restart `bulkhead-gateway.service` after one has changed.
+        With sops-nix, name it in the secret's `restartUnits`; with agenix, add the encrypted file to its
+        `restartTriggers`.
       '';
     };
 
@@ -366,6 +415,12 @@ in
           + "name the file in `credentials`, and write \"/run/credentials/bulkhead-gateway.service/NAME\" here";
       }) edgeSecrets
       ++ [
+        {
+          assertion = ignoredKeys == [ ];
+          message =
+            "services.bulkhead.gateway.configFile is set, so these keys of `settings` would be ignored: "
+            + "${lib.concatStringsSep ", " ignoredKeys}; move them to that file, or remove `configFile`";
+        }
         {
           assertion =
             lib.hasPrefix "/var/lib/bulkhead/" "${storagePath}/" && !lib.elem ".." (lib.splitString "/" storagePath);
@@ -417,6 +472,12 @@ in
     ];
 
     users.groups.bulkhead = { };
+    # `DynamicUser` takes this user, and keeps its restrictions. D-Bus refuses a user that it cannot look up.
+    users.groups.bulkhead-gateway = { };
+    users.users.bulkhead-gateway = {
+      isSystemUser = true;
+      group = "bulkhead-gateway";
+    };
     environment.systemPackages = [ cfg.package ];
 
     # The path is stable, so that a changed configuration reloads the gateway instead of restarting it.
@@ -453,6 +514,8 @@ in
         # In a user namespace of its own, a capability would not apply to the machine's ports.
         PrivateUsers = !hasPrivilegedPort;
         ProtectHome = true;
+        # It would forbid asking whether the clock is synchronised. Without CAP_SYS_TIME the clock cannot be set.
+        ProtectClock = false;
         # "pid" would hide /proc/stat, /proc/meminfo and the other sources of host metrics.
         ProcSubset = "all";
         # The traffic of a container is read through one of its processes.
@@ -467,6 +530,8 @@ in
           "~@privileged @resources"
           # Searches lower the priority of their threads.
           "setpriority"
+          # These read the state of the clock's synchronisation.
+          "adjtimex clock_adjtime"
         ];
         LimitNOFILE = 65536;
         # The gateway stops within 5 s on a restart.

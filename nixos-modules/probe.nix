@@ -36,7 +36,7 @@ let
       description = "Where to start in the files that exist at the first start. Later files are read completely.";
     };
     max_age = mkOption {
-      type = types.nullOr (types.strMatching "([1-9][0-9]*[smhdw])+");
+      type = types.nullOr (types.strMatching "([1-9][0-9]*(w|d|h|m|s|ms|us|ns))+");
       default = null;
       example = "7d";
       description = "Skip the content of new files that were not modified for this long.";

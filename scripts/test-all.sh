@@ -108,7 +108,9 @@ languages() {
 
 # Tests the modules' units and the package on Debian in a container. `make vm` runs all scenarios in virtual machines.
 machine() {
-    scripts/vm.sh --light smoke first-boot late-containers && python3 -B packaging/installed.py "$CARGO_TARGET_DIR/vm"
+    scripts/vm.sh --light smoke first-boot late-containers reboot &&
+        python3 -B packaging/installed.py "$CARGO_TARGET_DIR/vm" \
+            "$(unpacked prometheus-node-exporter usr/bin/prometheus-node-exporter)"
 }
 
 # seeds_of PART TOTAL: prints this part's share of the seeds.

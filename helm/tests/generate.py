@@ -21,7 +21,7 @@ BEGIN, END = "<!-- values -->", "<!-- end -->"
 STRING_OR_FALSE = {"type": ["string", "boolean"], "not": {"const": True}}
 # These patterns replace the formats of the gateway's schema.
 FORMATS = {
-    "duration": r"([0-9]+(d|h|m|s|ms|us|ns))+",
+    "duration": r"([0-9]+(w|d|h|m|s|ms|us|ns))+",
     "size": r"[0-9]+(B|kB|MB|GB|KiB|MiB|GiB|TiB)",
     "address": r".*:[0-9]+",
     "address-or-off": r"off|.*:[0-9]+",
@@ -46,7 +46,7 @@ PATHS = {"type": "array", "minItems": 1, "items": {"type": "string", "pattern": 
 SKIPPING = {
     "exclude": {"type": "array", "items": {"type": "string", "pattern": r"^(/.+|\*\*/.+|[^/]+)$"}},
     "start_at": {"enum": ["beginning", "end"]},
-    "max_age": {"type": "string", "pattern": "^([1-9][0-9]*[smhdw])+$"},
+    "max_age": {"type": "string", "pattern": "^([1-9][0-9]*(w|d|h|m|s|ms|us|ns))+$"},
 }
 POD_FILES = {"type": "object", "additionalProperties": False, "properties": SKIPPING}
 # Each keyword applies only to its own type, so a list is checked as PATHS and a map as POD_FILES with `paths`.

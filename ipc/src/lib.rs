@@ -5,6 +5,7 @@
 //! together.
 
 mod ack;
+pub mod duration;
 mod file_report;
 mod frame;
 mod intervals;

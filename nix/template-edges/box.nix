@@ -8,8 +8,12 @@
   services.bulkhead.gateway.settings = {
     # Records may be this late, which saves writes to the flash and bytes on the link.
     node.max_delay = "10s";
+    # After a boot with a wrong clock, records wait this long for it to be set, and then get their true times.
+    node.wait_for_clock = "10m";
     storage.max = "1GiB";
     logs.parse = "auto";
+    # Adds the states of systemd's units and of the clock's synchronisation to the machine's metrics.
+    scrape.host = { systemd = true; timex = true; };
 
     send.edge.core = {
       # Write the address of the core here.

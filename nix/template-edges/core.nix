@@ -17,6 +17,7 @@
       };
 
       logs.parse = "auto";
+      scrape.host = { systemd = true; timex = true; };
       # Shows the last minutes in the web UI.
       local_view = { };
 

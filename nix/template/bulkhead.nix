@@ -8,6 +8,8 @@
   services.bulkhead.gateway.settings = {
     # Joins stack traces, and reads the time, level and trace ID of each record.
     logs.parse = "auto";
+    # Adds the states of systemd's units and of the clock's synchronisation to the machine's metrics.
+    scrape.host = { systemd = true; timex = true; };
     # Shows the last minutes in the web UI.
     local_view = { };
 

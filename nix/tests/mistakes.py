@@ -24,6 +24,7 @@ OPTIONS: list[tuple[str, str, list[str]]] = [
         ["setings = { } => setings", 'settings.node.nme = "a" => nme', 'settings = "node: {}" => not of type',
          'settings."node.name" = "a" => node.name', 'settings.storage.retain.lgos = "1h" => lgos']),
     ('gateway.settings.node.max_delay = "@"', "10s", DURATIONS),
+    ('gateway.settings.node.wait_for_clock = "@"', "10m", DURATIONS),
     ('gateway.settings.storage.retain.logs = "@"', "1h", DURATIONS),
     ('gateway.settings.local_view.window = "@"', "30m", DURATIONS),
     ('gateway.settings.storage.max = "@"', "1GiB", ["1Gb => 1Gb", "1GiB x => 1GiB x", "50% => 50%"]),

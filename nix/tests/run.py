@@ -420,6 +420,21 @@ class Modules(unittest.TestCase):
         self.assertEqual(NIX.module(settings)["refused"], [])
         NIX.build([NIX.option(settings, "gateway.configFile.drvPath")])
 
+    def test_settings_beside_a_configuration_file_are_refused_unless_the_unit_needs_them(self):
+        settings = '{ services.bulkhead = { enable = true; gateway = { configFile = "/etc/own.yaml"; %s }; }; }'
+        listener = 'settings.receive.otlp.grpc = "0.0.0.0:4317";'
+        for accepted in (
+            "",
+            f"openFirewall = true; {listener}",
+            'settings.receive.syslog.a.udp = "0.0.0.0:514";',
+            "settings.scrape.containers = { };",
+            'settings.node.name = lib.mkIf false "a";',
+        ):
+            self.assertEqual(NIX.module(settings % accepted)["refused"], [], accepted)
+        self.refused(settings % listener, "receive.otlp.grpc", "would be ignored")
+        self.refused(settings % 'settings.send.loki.a.url = lib.mkForce "http://a";', "send.loki.a.url")
+        self.refused(settings % f'openFirewall = true; settings.http.auth.bearer_file = "/a"; {listener}', "http.auth")
+
     def test_the_secrets_of_edges_must_not_be_in_the_store(self):
         settings = "{ services.bulkhead.gateway = { enable = true; settings.%s = %s; }; }"
         stored, path = 'builtins.toFile "x" "secret"', f"{ROOT}/LICENSE"

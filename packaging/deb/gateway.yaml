@@ -29,6 +29,7 @@ logs:
   journal: { }
   pods: { }
 scrape:
+  # `{ systemd: true, timex: true }` adds the states of units and of the clock's synchronisation.
   host: { }
   self: { }
 

@@ -161,27 +161,22 @@ pub enum LogFormat {
 pub(crate) enum DurationError {
     #[error("invalid duration {text:?}; expected 1s to 60s, for example 15s")]
     Window { text: String },
-    #[error("invalid age {text:?}; expected a positive number with the unit s, m, h, d or w, for example 7d")]
+    #[error("invalid age {text:?}; expected a positive number with a unit such as s, m, h, d or w, for example 7d")]
     Age { text: String },
 }
 
 /// Parses whole seconds from `1s` to `60s`. Each window produces a profile, and a longer window would hold too many
 /// stacks for the outbox.
 pub(crate) fn window(text: &str) -> Result<Duration, DurationError> {
-    let seconds = text.strip_suffix('s').and_then(|n| n.parse::<u64>().ok()).filter(|n| (1..=60).contains(n));
-    seconds.map(Duration::from_secs).ok_or_else(|| DurationError::Window { text: text.to_owned() })
+    let is_allowed = |window: &Duration| window.subsec_nanos() == 0 && (1..=60).contains(&window.as_secs());
+    ipc::duration::parse(text).ok().filter(is_allowed).ok_or_else(|| DurationError::Window { text: text.to_owned() })
 }
 
 /// Parses a positive duration such as `90s`, `7d` or `1h30m`.
 pub(crate) fn age(text: &str) -> Result<Duration, DurationError> {
-    const UNITS: [(char, u64); 5] = [('s', 1), ('m', 60), ('h', 3_600), ('d', 86_400), ('w', 604_800)];
-    let seconds = text.split_inclusive(char::is_alphabetic).try_fold(0u64, |sum, part| {
-        let (number, unit) = UNITS.iter().find_map(|(suffix, unit)| Some((part.strip_suffix(*suffix)?, *unit)))?;
-        sum.checked_add(number.parse::<u64>().ok()?.checked_mul(unit)?)
-    });
-    seconds
-        .filter(|seconds| *seconds > 0)
-        .map(Duration::from_secs)
+    ipc::duration::parse(text)
+        .ok()
+        .filter(|age| !age.is_zero())
         .ok_or_else(|| DurationError::Age { text: text.to_owned() })
 }
 
@@ -271,7 +266,7 @@ mod tests {
             ["probe", "--start-at", "x=middle"],
             ["probe", "--max-age", "x=7"],
             ["probe", "--max-age", "x=0s"],
-            ["probe", "--max-age", "x=5ms"],
+            ["probe", "--max-age", "x=5min"],
             ["probe", "--max-age", "x=99999999999999999w"],
             ["probe", "--hz", "0"],
             ["probe", "--window", "15"],

@@ -21,7 +21,7 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use std::io::{IsTerminal, Read};
 use std::os::fd::AsFd;
 use std::process::ExitCode;
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, OnceLock, mpsc};
 use std::time::Duration;
 use thiserror::Error;
 
@@ -145,6 +145,7 @@ fn start(options: &Options) -> Result<(), ExitReason> {
     proofs.extend(privilege::prove_filter());
     privilege::require_refused(&proofs)?;
     publish(&outbox, &proofs);
+    supervisor.begin();
     systemd.ready();
     tracing::info!(socket = %options.socket.display(), proofs = proofs.len(), "ready: privileges dropped and verified");
 
@@ -242,6 +243,8 @@ fn publish(outbox: &Outbox, proofs: &[DropCheck]) {
 /// The worker threads. The channel closes when the last of them has exited.
 struct Threads {
     outbox: Outbox,
+    /// The threads must exist before the seccomp filter, but wait for this before they read anything.
+    has_begun: Arc<OnceLock<()>>,
     send: Option<mpsc::Sender<(&'static str, Result<(), String>)>>,
     ended: mpsc::Receiver<(&'static str, Result<(), String>)>,
 }
@@ -249,7 +252,7 @@ struct Threads {
 impl Threads {
     fn new(outbox: &Outbox) -> Threads {
         let (send, ended) = mpsc::channel();
-        Threads { outbox: outbox.clone(), send: Some(send), ended }
+        Threads { outbox: outbox.clone(), has_begun: Arc::default(), send: Some(send), ended }
     }
 
     fn spawn<F>(&mut self, name: &'static str, work: F) -> Result<(), ExitReason>
@@ -258,7 +261,9 @@ impl Threads {
     {
         let outbox = self.outbox.clone();
         let send = self.send.clone();
+        let has_begun = self.has_begun.clone();
         let run = move || {
+            has_begun.wait();
             let result = work(&outbox);
             if let Some(send) = send {
                 // The receiver is dropped only when the process exits.
@@ -266,6 +271,11 @@ impl Threads {
             }
         };
         std::thread::Builder::new().name(name.into()).spawn(run).map(drop).map_err(failed("failed to start a thread"))
+    }
+
+    /// Lets the threads do their work.
+    fn begin(&self) {
+        let _ = self.has_begun.set(());
     }
 
     /// Waits until every thread has exited, for at most [`SHUTDOWN_TIMEOUT`].
@@ -320,5 +330,19 @@ fn supervise(
         if !sandbox.alive() {
             return Err(ExitReason::Restart("the parser sandbox has exited".into()));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_thread_works_before_the_filter_is_installed() {
+        let mut threads = Threads::new(&Outbox::new().expect("the outbox is created"));
+        assert!(threads.spawn("reader", |_| Ok(())).is_ok());
+        assert!(threads.ended.recv_timeout(Duration::from_millis(200)).is_err());
+        threads.begin();
+        assert_eq!(threads.ended.recv(), Ok(("reader", Ok(()))));
     }
 }

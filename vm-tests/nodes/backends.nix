@@ -14,6 +14,8 @@ in
   systemd.services.backends = {
     description = "Backends that count";
     wantedBy = [ "multi-user.target" ];
+    # This lets a scenario keep them down across a reboot.
+    unitConfig.ConditionPathExists = "!/root/backends-off";
     serviceConfig.ExecStart = lib.concatStringsSep " " [
       "${lib.getExe loadgen} sink"
       "--loki 127.0.0.1:3100"

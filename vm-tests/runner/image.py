@@ -14,12 +14,12 @@ from architectures import AMD64, Architecture
 
 HERE = pathlib.Path(__file__).resolve().parent
 SUITE = "bookworm"
-PACKAGES = "systemd,systemd-sysv,iproute2,curl,jq,procps,kmod"
+PACKAGES = "systemd,systemd-sysv,iproute2,curl,jq,procps,kmod,dbus"
 PROGRAMS = ("gateway", "probe", "loadgen")
 SIZE = "2G"  # sparse
 # A short-lived guest does not need these units, and each takes seconds under emulation. The kernel creates the devices.
 MASKED = (
-    "apt-daily.timer apt-daily-upgrade.timer dbus.service dbus.socket dpkg-db-backup.timer e2scrub_all.timer "
+    "apt-daily.timer apt-daily-upgrade.timer dpkg-db-backup.timer e2scrub_all.timer "
     "e2scrub_reap.service fstrim.timer getty.target kmod-static-nodes.service systemd-udev-trigger.service "
     "systemd-udevd.service systemd-udevd-control.socket systemd-udevd-kernel.socket systemd-user-sessions.service "
     "systemd-update-utmp.service systemd-update-utmp-runlevel.service ldconfig.service modprobe@dm_mod.service "

@@ -303,7 +303,7 @@ groups:
       # These are the kinds of problems that have no alert of their own, and that a stranger cannot cause.
       - alert: CollectionIncomplete
         expr: >-
-          bulkhead_problems{kind=~"restart_needed|credential_unusable|node_failing|cluster_incomplete"} > 0
+          bulkhead_problems{kind=~"restart_needed|credential_unusable|clock_unset|node_failing|cluster_incomplete"} > 0
           or bulkhead_problems{kind=~"probe_stalled|source_inactive|journal_unreadable|container_unread"} > 0
           or bulkhead_problems{kind=~"pattern_unmatched|file_skipped|file_damaged|annotation_ignored"} > 0
           or bulkhead_problems{kind=~"kubernetes_failing|job_unusable|job_without_targets"} > 0

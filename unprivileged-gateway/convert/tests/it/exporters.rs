@@ -31,13 +31,27 @@ fn exclusions_of_the_host_exporter_become_stages() {
 #[test]
 fn node_exporter_runs_beside_for_what_the_host_metrics_lack() {
     for (settings, flags) in [
-        ("enable_collectors = [\"systemd\"]\ndisable_collectors = [\"cpu\"]", "--collector.systemd --no-collector.cpu"),
+        ("enable_collectors = [\"ethtool\"]\ndisable_collectors = [\"cpu\"]", "--collector.ethtool --no-collector.cpu"),
         ("set_collectors = [\"zfs\"]", "--collector.disable-defaults --collector.zfs"),
     ] {
         let text = scraped("unix", settings);
         let job = ["targets: [ 127.0.0.1:9100 ]", "job: integrations/unix instance: ${HOSTNAME}"];
         assert!(!check(&text, &job, &["scrapes `node_exporter`"]).contains("host:"));
         assert_in(&report(&text), &[&format!("node_exporter --web.listen-address=127.0.0.1:9100 {flags}")]);
+    }
+}
+
+#[test]
+fn the_clock_is_collected_by_default_and_systemd_on_request() {
+    for (settings, has_timex, has_systemd) in [
+        ("", true, false),
+        ("enable_collectors = [\"systemd\"]", true, true),
+        ("set_collectors = [\"cpu\", \"systemd\"]", false, true),
+        ("enable_collectors = [\"systemd\"]\ndisable_collectors = [\"systemd\", \"timex\"]", false, false),
+    ] {
+        let converted = check(&scraped("unix", settings), &["host:"], &[]);
+        let found = ["timex: true", "systemd: true"].map(|key| converted.contains(key));
+        assert_eq!(found, [has_timex, has_systemd], "{settings}");
     }
 }
 

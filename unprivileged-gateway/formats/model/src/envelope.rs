@@ -135,6 +135,22 @@ pub struct IntakeMetadata {
     /// sent records, as the sorted low halves of their keys. They are omitted if the rest leaves no room for them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sent: Vec<(String, Vec<u32>)>,
+    /// Set if the frame was received before this machine's clock was set (ADR 54). Delivery removes it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub clock: Option<ClockMark>,
+}
+
+/// Tells by which clock the times of a frame were taken. An offset is the steady clock less the wall clock, in
+/// nanoseconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClockMark {
+    /// The number that `clock.json` gives the boot.
+    pub boot: u64,
+    /// The offset at the receipt of the frame.
+    pub offset: i64,
+    /// The offset for the entries of a journal, and for lines that were received before the last step.
+    pub earlier_offset: i64,
 }
 
 impl IntakeMetadata {
@@ -230,6 +246,8 @@ pub const NAMED_LABELS_MAX: usize = 32;
 pub const SENDERS_MAX: usize = 512;
 /// The maximum encoded size of a sender, a process's memory or a connection's number, including the key.
 const SENDER_BYTES: usize = 26;
+/// The maximum encoded size of a [`ClockMark`] with its key.
+const CLOCK_BYTES: usize = 64;
 /// The maximum encoded size of a digest with its key.
 const DIGEST_BYTES: usize = 48;
 /// The maximum MessagePack overhead of a promoted name, including the key and the header of the list.
@@ -257,7 +275,7 @@ pub fn header(kind: FrameKind, intake_meta: &IntakeMetadata) -> Vec<u8> {
     let senders = &intake_meta.senders[..intake_meta.senders.len().min(SENDERS_MAX)];
     let resident_kib = &intake_meta.resident_kib[..intake_meta.resident_kib.len().min(SENDERS_MAX)];
     let numbers = senders.len() + resident_kib.len() + usize::from(intake_meta.connection.is_some());
-    let numbers_bytes = digest_bytes + SENDER_BYTES * numbers;
+    let numbers_bytes = digest_bytes + intake_meta.clock.map_or(0, |_| CLOCK_BYTES) + SENDER_BYTES * numbers;
     let missing = intake_meta.missing.as_ref().map(|missing| missing.shortened(NAME_BYTES_MAX));
     let missing_bytes = missing.as_ref().map_or(0, |missing| {
         MAP_OVERHEAD_BYTES + missing.names.iter().map(|name| PAIR_OVERHEAD_BYTES + name.len()).sum::<usize>()
@@ -282,7 +300,7 @@ pub fn header(kind: FrameKind, intake_meta: &IntakeMetadata) -> Vec<u8> {
     let sent = if rules_bytes + sent_bytes <= space { &intake_meta.sent[..] } else { &[] };
     used += if sent.is_empty() { 0 } else { sent_bytes };
     let resources = &intake_meta.resources;
-    let IntakeMetadata { received_at, digest, counted, connection, .. } = *intake_meta;
+    let IntakeMetadata { received_at, digest, counted, connection, clock, .. } = *intake_meta;
     let kept = EncodedMetadata {
         released,
         received_at,
@@ -302,6 +320,7 @@ pub fn header(kind: FrameKind, intake_meta: &IntakeMetadata) -> Vec<u8> {
         missing,
         rules,
         sent,
+        clock,
     };
     let table = if resources.is_empty() { 0 } else { resources.written_max() };
     let wide = used + table > INTAKE_META_BYTES_MAX && table > 0;
@@ -362,6 +381,8 @@ struct EncodedMetadata<'a> {
     rules: &'a str,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     sent: &'a [(String, Vec<u32>)],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    clock: Option<ClockMark>,
 }
 
 /// The borrowed form of [`FileRef`] for serialisation.
@@ -505,6 +526,7 @@ mod tests {
                     labels,
                     digest,
                     promoted,
+                    clock: connection.map(|boot| ClockMark { boot, offset: i64::MIN, earlier_offset: i64::MAX }),
                     received_at,
                     peer,
                     enrichment,

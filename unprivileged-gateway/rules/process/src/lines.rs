@@ -158,6 +158,11 @@ impl<'a> Draft<'a> {
         Draft { reference, offset: record.at, ..Draft::new(record, 0, received_at) }
     }
 
+    /// Whether no stage has given the record another time.
+    pub fn has_first_time(&self) -> bool {
+        self.own_time.is_none() && self.record.at == self.reference.at
+    }
+
     /// `labels` are those of its file.
     #[inline]
     pub(crate) fn as_record<'r>(&'r self, frame: FrameFields<'r>, labels: &'r [(String, String)]) -> LineRecord<'r> {

@@ -36,6 +36,7 @@ pub struct RecordStream {
 /// The processed records that have not been taken.
 #[derive(Debug, Default)]
 struct Output {
+    flags_times_of_receipt: bool,
     stored: Vec<u8>,
     records: u32,
     /// The last boundary, up to which a batch can be taken.
@@ -125,6 +126,11 @@ impl RecordStream {
     /// Returns a stream that notes the result for each record; see [`RecordStream::into_trace`].
     pub fn traced() -> RecordStream {
         RecordStream { output: Output { trace: Some(Vec::new()), ..Output::default() }, ..RecordStream::default() }
+    }
+
+    /// Makes the stream flag the records that keep the time of their receipt.
+    pub fn flag_times_of_receipt(&mut self) {
+        self.output.flags_times_of_receipt = true;
     }
 
     pub fn into_trace(self) -> Vec<Traced> {
@@ -224,6 +230,9 @@ impl<'s, 'r> Sink<'s, 'r> {
         self.output.is_parsed |= self.has_parser;
         if draft.wants_time {
             draft.record.at = self.output.timeline.place(draft.own_time, draft.reference);
+        }
+        if self.output.flags_times_of_receipt {
+            draft.record.has_time_of_receipt = !draft.reference.is_of_writing && draft.has_first_time();
         }
         self.write_within_limits(&draft.record, progress);
     }

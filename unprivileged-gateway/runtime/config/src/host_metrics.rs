@@ -47,6 +47,10 @@ pub struct HostMetrics {
     pub textfile: Option<PathBuf>,
     /// Collect temperatures, fan speeds, voltages and power.
     pub hwmon: bool,
+    /// Collect the states of systemd's units, from the D-Bus socket below `root`.
+    pub systemd: bool,
+    /// Collect the state of the clock's synchronisation.
+    pub timex: bool,
 }
 
 impl Default for HostMetrics {
@@ -59,6 +63,8 @@ impl Default for HostMetrics {
             root: "/".into(),
             textfile: None,
             hwmon: false,
+            systemd: false,
+            timex: false,
         }
     }
 }

@@ -241,6 +241,11 @@ pub struct Node {
     #[serde(with = "unit::duration", skip_serializing_if = "is_default_delay")]
     #[schemars(with = "DurationText", extend("default" = "1s"))]
     pub max_delay: Duration,
+    /// For how long after a boot logs and scrapes wait until the clock is set, from 10s to 1d. They then get their true
+    /// times (docs/reference/storage.md#a-wrong-clock). By default nothing waits, and no time is corrected.
+    #[serde(with = "unit::duration_if_set", skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<DurationText>")]
+    pub wait_for_clock: Option<Duration>,
 }
 
 /// The default of `node.max_delay`.
@@ -248,7 +253,7 @@ pub const MAX_DELAY_DEFAULT: Duration = Duration::from_secs(1);
 
 impl Default for Node {
     fn default() -> Node {
-        Node { name: String::new(), max_delay: MAX_DELAY_DEFAULT }
+        Node { name: String::new(), max_delay: MAX_DELAY_DEFAULT, wait_for_clock: None }
     }
 }
 

@@ -23,6 +23,7 @@ mod families;
 pub mod fleet;
 mod histogram;
 pub mod incidents;
+pub mod kernel_clock;
 pub mod kubernetes;
 mod labels;
 mod listeners;

@@ -13,7 +13,8 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-const STEP_NS_MIN: u64 = 1_000_000_000;
+/// A smaller change of the wall clock is no step.
+pub const STEP_NS_MIN: u64 = 1_000_000_000;
 /// The number of steps that are remembered.
 const PERIODS_MAX: usize = 64;
 
@@ -120,10 +121,26 @@ impl SteadyClock {
     }
 
     /// Returns this clock less the wall clock.
-    pub fn offset_ms(&self) -> i64 {
+    pub fn offset_ns(&self) -> i64 {
         let mut state = self.0.lock();
         state.advance();
-        state.current.offset / 1_000_000
+        state.current.offset
+    }
+
+    pub fn offset_ms(&self) -> i64 {
+        self.offset_ns() / 1_000_000
+    }
+
+    /// Returns the offset when the wall clock has last shown `wall_ns`, and the offset before the step that preceded
+    /// that. Without such a step both are equal.
+    pub fn offsets_at(&self, wall_ns: u64) -> (i64, i64) {
+        let mut state = self.0.lock();
+        state.advance();
+        let has_shown = |it: &Period| (it.from..=it.until).contains(&wall_ns.saturating_add_signed(it.offset));
+        let skipped = state.newest_first().position(has_shown).unwrap_or(0);
+        let mut offsets = state.newest_first().skip(skipped).map(|period| period.offset);
+        let offset = offsets.next().unwrap_or(0);
+        (offset, offsets.next().unwrap_or(offset))
     }
 
     /// Returns the lowest time that the wall clock has shown within an age. A lower stored time is certainly older.

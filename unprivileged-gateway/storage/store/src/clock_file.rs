@@ -5,15 +5,21 @@
 
 use crate::Store;
 use crate::saved_state::read_at_start;
+use crate::unset_clock::{BootClock, Facts, UnsetClock};
+use config::Config;
+use model::signal::Signal;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 use std::time::Duration;
-use telemetry::SteadyClock;
+use telemetry::Telemetry;
 use telemetry::steady_clock::Period;
 use wal::{Directory, Durability};
 
 const FILE: &str = "clock.json";
 /// The file is written this often while records are stored, and after a step.
 const SAVE_EVERY: Duration = Duration::from_secs(60);
+/// Records wait for the clock only while their WAL is well below the fill level at which it refuses them.
+const WAITS_BELOW_FILL: f64 = 0.75;
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -21,6 +27,8 @@ struct SavedClock {
     /// The start, the end and the offset of each period.
     periods: Vec<(u64, u64, i64)>,
     boot: Option<Boot>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    boots: Vec<BootClock>,
 }
 
 /// The kernel's ID of this boot, and the seconds since then.
@@ -32,7 +40,7 @@ struct Boot {
 
 impl Boot {
     fn read() -> Option<Boot> {
-        let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+        let id = telemetry::clock::boot_id().ok()?;
         let seconds = std::fs::read_to_string("/proc/uptime").ok()?.split(' ').next()?.parse().ok()?;
         Some(Boot { id, seconds })
     }
@@ -44,27 +52,47 @@ pub(crate) struct ClockFile {
     saved_ns: u64,
     offset: i64,
     frames: u64,
+    boots: Vec<BootClock>,
 }
 
 /// `is_simulated` says that the clocks are not those of this machine.
-pub(crate) fn restore(directory: &Directory, clock: &SteadyClock, is_simulated: bool) {
+pub(crate) fn restore(directory: &Directory, config: &Config, telemetry: &Telemetry, is_simulated: bool) -> UnsetClock {
     let file = read_at_start(FILE, || directory.volume().disk("").read_file(FILE)).unwrap_or_default();
-    let SavedClock { periods, boot } = serde_json::from_slice(&file).unwrap_or_default();
+    let SavedClock { periods, boot, boots } = serde_json::from_slice(&file).unwrap_or_default();
 
     // The uptime shows how long ago the file was saved, unless the machine has rebooted.
     let elapsed = match (boot, Boot::read()) {
-        (Some(then), Some(now)) if then.id == now.id && !is_simulated => {
+        (Some(then), Some(now)) if then.id.trim() == now.id && !is_simulated => {
             Duration::try_from_secs_f64(now.seconds - then.seconds).ok()
         }
         _ => None,
     };
     let periods = periods.into_iter().map(|(from, until, offset)| Period { from, until, offset }).collect();
-    clock.restore(periods, elapsed, SAVE_EVERY);
+    telemetry.clock().restore(periods, elapsed, SAVE_EVERY);
+
+    let boot_id = telemetry::clock::boot_id().unwrap_or_default();
+    UnsetClock::new(config.node.wait_for_clock, boots, &boot_id, telemetry.clone())
 }
 
 impl Store {
-    /// Saves the clock if it has stepped or if the file is old. It may block.
-    pub(crate) fn save_clock(&self) {
+    pub fn unset_clock(&self) -> &Arc<UnsetClock> {
+        &self.0.unset_clock
+    }
+
+    /// Notices that the clock has been set, and saves it. It may block.
+    pub(crate) fn check_clock(&self) {
+        let is_short = |signal: Signal| self.space().pressure(signal.name()).fraction >= WAITS_BELOW_FILL;
+        self.unset_clock().check(|| Facts {
+            is_synchronised: telemetry::kernel_clock::read().map(|clock| clock.is_synchronised),
+            uptime: telemetry::clock::uptime(),
+            lacks_space: is_short(Signal::Logs) || is_short(Signal::Metrics),
+        });
+        self.save_clock();
+    }
+
+    /// Saves the clock if it has stepped or has been set, or if the file is old.
+    fn save_clock(&self) {
+        let boots = self.unset_clock().boots();
         let periods = self.telemetry().clock().periods();
         let Some(&Period { until: now_ns, offset, .. }) = periods.last() else { return };
         let frames = self.logs().map(|shard| shard.log.end().0).sum();
@@ -72,7 +100,7 @@ impl Store {
         let mut last = self.0.clock_file.lock();
         let has_stepped = offset != last.offset;
         let is_old = frames != last.frames && now_ns >= last.saved_ns + SAVE_EVERY.as_nanos() as u64;
-        if !has_stepped && !is_old {
+        if !has_stepped && !is_old && boots == last.boots {
             return;
         }
         if has_stepped && last.saved_ns > 0 {
@@ -81,12 +109,18 @@ impl Store {
         }
 
         let periods = periods.iter().map(|period| (period.from, period.until, period.offset)).collect();
-        let bytes = serde_json::to_vec(&SavedClock { periods, boot: Boot::read() }).unwrap_or_default();
-        // A lost file would forget the steps, but nothing else.
-        let durability = if offset == 0 && !has_stepped { Durability::Cached } else { Durability::Synced };
+        let bytes =
+            serde_json::to_vec(&SavedClock { periods, boot: Boot::read(), boots: boots.clone() }).unwrap_or_default();
+        // A lost file would forget the steps and the boots, but nothing else.
+        let durability =
+            if offset == 0 && !has_stepped && boots.is_empty() { Durability::Cached } else { Durability::Synced };
         if let Err(error) = self.directory().volume().disk("").replace_file(FILE, &bytes, durability) {
             tracing::debug!(%error, "cannot write {FILE}");
+            // The marks of frames need their boot, so the next check tries again.
+            if boots != last.boots {
+                return;
+            }
         }
-        *last = ClockFile { saved_ns: now_ns, offset, frames };
+        *last = ClockFile { saved_ns: now_ns, offset, frames, boots };
     }
 }

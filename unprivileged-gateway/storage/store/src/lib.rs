@@ -61,6 +61,7 @@ pub mod saved_state;
 pub mod schedule;
 mod storage;
 mod unconfigured;
+pub mod unset_clock;
 mod usage;
 pub mod watch;
 
@@ -151,6 +152,7 @@ struct Inner {
     path: String,
     telemetry: Telemetry,
     clock_file: Mutex<clock_file::ClockFile>,
+    unset_clock: Arc<unset_clock::UnsetClock>,
     measured_backlogs: Mutex<needed::MeasuredBacklogs>,
     commits: CommitSettings,
     /// The size of the newest frames that each WAL keeps in memory for its readers.
@@ -177,7 +179,7 @@ impl Store {
     ) -> Result<Store, StoreError> {
         let path = directory.path().display().to_string();
         let io = |source| StoreError::Io { path: path.clone(), source };
-        clock_file::restore(&directory, telemetry.clock(), !commits.has_threads);
+        let unset_clock = clock_file::restore(&directory, config, &telemetry, !commits.has_threads);
         let space = Space::with_later(config.storage.max, &[QUARANTINE], &Signal::ALL.map(Signal::name));
         let intake_shards = config.storage.shards.into();
         // The reserve of each WAL depends on the number of active ones.
@@ -207,6 +209,7 @@ impl Store {
 
         let store = Store(Arc::new(Inner {
             space,
+            unset_clock: Arc::new(unset_clock),
             logs: Signal::ALL.map(|signal| (signal, OnceLock::new())).into(),
             intake_shards,
             quarantine: quarantine.map_err(io)?,

@@ -68,7 +68,7 @@ impl Storage {
             .map_err(|error| StoreError::Io { path: store.0.path.clone(), source: std::io::Error::other(error) })?;
         storage.derived.resume(store.telemetry().clock().now_ms());
         storage.reconfigure(config);
-        store.save_clock();
+        store.check_clock();
         Ok(storage)
     }
 
@@ -110,12 +110,18 @@ impl Storage {
     }
 }
 
-/// Opens the storage directory. It waits briefly for the lock, because a killed process takes a moment to exit.
+/// Opens the storage directory. It waits briefly for the lock, because a killed process takes a moment to exit, and
+/// longer for a disk that fails its reads.
 fn open_directory(path: &Path) -> Result<Directory, DirectoryError> {
     let begun = std::time::Instant::now();
     loop {
         match Directory::open(path, &mut || fastrand::u64(..)) {
             Err(DirectoryError::InUse { .. }) if begun.elapsed() < LOCK_WAIT => std::thread::sleep(LOCK_WAIT / 20),
+            Err(DirectoryError::Unreadable { source, .. })
+                if wal::may_be_temporary(&source) && begun.elapsed() < wal::DISK_WAIT =>
+            {
+                std::thread::sleep(crate::saved_state::READ_RETRY_DELAY);
+            }
             result => return result,
         }
     }

@@ -41,10 +41,14 @@ async fn check_for_hangs(store: &Store, stopped: &CancellationToken) {
 }
 
 impl Store {
-    /// Closes the intake of each WAL whose commit hangs. It never waits for the disk.
+    /// Closes the intake of all WALs while a commit hangs. It never waits for the disk.
     pub fn check_for_hangs(&self) {
         for log in self.open_logs() {
             log.check_for_hang(telemetry::now());
+        }
+        let does_any_hang = self.open_logs().into_iter().any(|log| log.hangs());
+        for log in self.open_logs() {
+            log.set_neighbour_hangs(does_any_hang && !log.hangs());
         }
     }
 
@@ -150,7 +154,7 @@ pub fn check_destinations(releases: &Arc<Releases>, config: &Config) {
     let store = releases.store();
     let now = telemetry::now();
     store.retry_failed_reads();
-    store.save_clock();
+    store.check_clock();
     limit_backlogs(store, config);
     for (name, to) in config.send.all() {
         for backlog in backlogs_of(store, &DestinationId::new(to.kind().name(), name)) {

@@ -147,6 +147,12 @@ impl Reader {
         self.next_seq
     }
 
+    /// Goes back to a frame that it has returned, so that the next read begins with that.
+    pub fn return_to(&mut self, frame: &Frame) {
+        let fresh = Log(self.inner.clone()).reader(frame.seq);
+        *self = Reader { items_before: Some(frame.items_before), is_search: self.is_search, ..fresh };
+    }
+
     pub(crate) fn bytes_passed(&self) -> u64 {
         self.bytes
     }

@@ -382,8 +382,10 @@ impl LiveState {
 pub(crate) const FILE_MEMORY_NS: u64 = 7 * 24 * 3600 * 1_000_000_000;
 /// The maximum number of files with a watermark. The least recently seen are forgotten first.
 pub(crate) const FILES_MAX: usize = 65_536;
-/// The maximum number of probe starts, and of journals, with a watermark.
-pub(crate) const OTHER_STREAMS_MAX: usize = 1_024;
+/// The maximum number of probe starts with a watermark.
+pub(crate) const STACK_STREAMS_MAX: usize = 1_024;
+/// The maximum number of boots of journals with a watermark. Their readers release those that a journal has lost.
+pub(crate) const JOURNAL_STREAMS_MAX: usize = 16_384;
 
 /// The maximum number of other nodes' epochs with a watermark. Senders release finished ones, unless they never
 /// reconnect.
@@ -393,8 +395,8 @@ pub(crate) const HOP_STREAMS_MAX: usize = 16_384;
 pub(crate) fn prune(marks: &mut Watermarks, expired_before: u64) {
     marks.retain(|stream, mark| !matches!(stream, Stream::File(_)) || mark.touched_at >= expired_before);
     prune_oldest(marks, FILES_MAX, |stream| matches!(stream, Stream::File(_)));
-    prune_oldest(marks, OTHER_STREAMS_MAX, |stream| matches!(stream, Stream::Stack(_)));
-    prune_oldest(marks, OTHER_STREAMS_MAX, |stream| matches!(stream, Stream::Journal(_)));
+    prune_oldest(marks, STACK_STREAMS_MAX, |stream| matches!(stream, Stream::Stack(_)));
+    prune_oldest(marks, JOURNAL_STREAMS_MAX, |stream| matches!(stream, Stream::Journal(_)));
     prune_oldest(marks, HOP_STREAMS_MAX, |stream| matches!(stream, Stream::Gateway(..)));
 }
 

@@ -93,6 +93,7 @@ pub async fn replay(
 
         // A foreign frame is a copy that is addressed to another destination.
         frames.retain(|frame| range.contains(frame.appended_at) && !recipient.is_foreign(frame));
+        let frames: Vec<_> = frames.into_iter().map(|frame| store.unset_clock().corrected(frame)).collect();
         let ReplayCounts { taken, refused, why, closed } = to.batch(&frames, TIMEOUT).await;
         row.sent += taken;
         row.refused += refused;

@@ -7,7 +7,7 @@ mod signs;
 mod traces;
 mod writers;
 
-pub use writers::{Joinable, Writers};
+pub use writers::{Joinable, Writers, wait_ns};
 
 use model::pattern::Search;
 use std::ops::Range;

@@ -203,7 +203,8 @@ impl<K: Hash + Eq, T: Joinable, P> Writers<K, T, P> {
     }
 }
 
-fn wait_ns(multiline: Option<&Multiline>) -> u64 {
+/// Returns how long an open record waits for its next line.
+pub fn wait_ns(multiline: Option<&Multiline>) -> u64 {
     multiline.map_or(PIECE_WAIT_NS, |multiline| multiline.wait.as_nanos() as u64)
 }
 

@@ -21,6 +21,8 @@ use std::sync::Arc;
 pub struct Record<'a> {
     /// The time in Unix nanoseconds: the record's own, the runtime's, or the receive time plus the line's index.
     pub at: u64,
+    /// Whether `at` is the receive time. It is set only on a machine that corrects its clock's times (ADR 54).
+    pub has_time_of_receipt: bool,
     pub stream: Option<Stream>,
     /// The text without a final line feed.
     pub text: Cow<'a, [u8]>,

@@ -13,6 +13,11 @@ use std::io::Write;
 /// The byte for [`level::NO_LEVEL`]. Earlier versions read it as 0.
 const NO_LEVEL: u8 = 255;
 
+/// This is added to the byte of the level, and not to the flags, because earlier versions then lose only the level.
+const TIME_OF_RECEIPT: u8 = 64;
+/// The bits of that byte which hold the level.
+const LEVEL_BITS: u8 = TIME_OF_RECEIPT - 1;
+
 const STDOUT: u8 = 1;
 const STDERR: u8 = 2;
 const CUT: u8 = 4;
@@ -38,6 +43,7 @@ pub fn write(out: &mut Vec<u8>, record: &Record<'_>) {
         Some(level::NO_LEVEL) => NO_LEVEL,
         Some(level) => level::index(level) as u8 + 1,
     };
+    let level = if record.has_time_of_receipt { level & LEVEL_BITS | TIME_OF_RECEIPT } else { level };
     out.extend_from_slice(&[flags, level]);
     out.extend_from_slice(&record.at.to_le_bytes());
     if let Some(id) = &record.trace_id {
@@ -65,13 +71,14 @@ pub fn read<'a>(rest: &mut &'a [u8]) -> Option<Record<'a>> {
     let (labels, metadata) = if has(FIELDS) { (Fields(bytes()?), Fields(bytes()?)) } else { Default::default() };
     Some(Record {
         at,
+        has_time_of_receipt: level & !LEVEL_BITS == TIME_OF_RECEIPT,
         stream: if has(STDOUT) { Some(Stream::Stdout) } else { has(STDERR).then_some(Stream::Stderr) },
         text: bytes()?,
         cut: has(CUT),
         parsed_level: LEVELS
-            .get(usize::from(level).wrapping_sub(1))
+            .get(usize::from(level & LEVEL_BITS).wrapping_sub(1))
             .copied()
-            .or((level == NO_LEVEL).then_some(level::NO_LEVEL)),
+            .or((level & LEVEL_BITS == LEVEL_BITS).then_some(level::NO_LEVEL)),
         trace_id,
         span_id,
         labels,
@@ -135,6 +142,7 @@ mod tests {
     fn records_have_the_documented_bytes() {
         let full = Record {
             at: 0x0102,
+            has_time_of_receipt: false,
             stream: Some(Stream::Stderr),
             text: Cow::Borrowed(b"a\nb"),
             cut: true,
@@ -156,6 +164,18 @@ mod tests {
         assert_eq!(check(stored), Ok(()));
         assert_eq!(check(&stored[..stored.len() - 1]).map_err(|error| error.at), Err(stored.len() - 11));
         assert!(check(b"\x40\0\0\0\0\0\0\0\0\0\0").is_err(), "a reserved flag must not be ignored");
+    }
+
+    #[test]
+    fn a_time_of_receipt_is_stored_with_any_level() {
+        for parsed_level in LEVELS.map(Some).into_iter().chain([None, Some(level::NO_LEVEL)]) {
+            for has_time_of_receipt in [false, true] {
+                let record = Record { parsed_level, has_time_of_receipt, ..Record::default() };
+                let mut written = Vec::new();
+                write(&mut written, &record);
+                assert_eq!(read(&mut &written[..]), Some(record));
+            }
+        }
     }
 
     proptest! {

@@ -142,6 +142,9 @@ fn storage(config: &Config, checker: &mut Checker<'_>) {
     }
     checker.within("storage.commit_window", config.storage.commit_window, Duration::ZERO, COMMIT_WINDOW_MAX);
     checker.within("node.max_delay", config.node.max_delay, MAX_DELAY_MIN, MAX_DELAY_MAX);
+    if let Some(wait) = config.node.wait_for_clock {
+        checker.within("node.wait_for_clock", wait, Duration::from_secs(10), Duration::from_secs(86_400));
+    }
 }
 
 fn memory(config: &Config, checker: &mut Checker<'_>) {

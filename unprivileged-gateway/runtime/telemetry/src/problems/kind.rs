@@ -63,6 +63,7 @@ kinds! {
     RestartNeeded = "restart_needed", "Restart needed", WAITING, General;
     CredentialUnusable = "credential_unusable", "Credential unusable", WAITING, General;
     CertificateExpired = "certificate_expired", "Certificate expired", WAITING, Own("CertificateExpiring");
+    ClockUnset = "clock_unset", "Clock not set", WAITING, General;
     QuarantineFull = "quarantine_full", "Quarantine full", WAITING, Own("QuarantineFull");
     DestinationRefuses = "destination_refuses", "Destination refuses", WAITING, Own("DestinationRefusesEverything");
     DestinationDown = "destination_down", "Destination down", WAITING, Own("DestinationBehind");

@@ -46,6 +46,12 @@ impl Moment {
     pub fn now() -> Moment {
         Moment { at: crate::now(), unix_ms: crate::unix_ms() }
     }
+
+    /// Returns its time by the wall clock of a later moment, which may have stepped since.
+    fn unix_ms_at(self, later: Moment) -> u64 {
+        let by_later = later.unix_ms.saturating_sub(later.at.duration_since(self.at).as_millis() as u64);
+        if by_later.abs_diff(self.unix_ms) < 1_000 { self.unix_ms } else { by_later }
+    }
 }
 
 /// What the components derive from their state for one update of the list.
@@ -128,7 +134,7 @@ impl Problems {
             }
 
             if problem.since_ms == 0 {
-                problem.since_ms = first_seen.unix_ms;
+                problem.since_ms = first_seen.unix_ms_at(now);
             }
             if problem.node.is_empty() {
                 node.clone_into(&mut problem.node);

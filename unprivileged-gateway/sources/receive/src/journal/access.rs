@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 
 /// The directories of the machine's own journal. Each has a subdirectory for each machine.
 const SYSTEM_DIRECTORIES: [&str; 2] = ["/var/log/journal", "/run/log/journal"];
-/// The maximum number of entries of one directory that are examined.
-const ENTRIES_MAX: usize = 1_000;
+/// The maximum number of entries of one directory that are examined. journalctl opens at most 7,168 files.
+const ENTRIES_MAX: usize = 10_000;
 
 #[derive(Debug, thiserror::Error)]
 pub enum AccessError {
@@ -33,26 +33,36 @@ impl AccessError {
 }
 
 pub fn check(journal: &Journal) -> Result<(), AccessError> {
+    let files = files(journal)?;
+    for path in files.iter().filter(|path| is_active_file(path)) {
+        open(path)?;
+    }
+    if !files.is_empty() {
+        return Ok(());
+    }
+    let named = journal.directory.as_ref().map(|directory| directory.display().to_string());
+    Err(AccessError::Empty(named.unwrap_or_else(|| SYSTEM_DIRECTORIES.join(" or "))))
+}
+
+/// Returns the files that journalctl reads. Those that end with `~` were not closed properly.
+pub(super) fn files(journal: &Journal) -> Result<Vec<PathBuf>, AccessError> {
     let directories = match &journal.directory {
         Some(directory) => vec![directory.as_path()],
         None => SYSTEM_DIRECTORIES.iter().map(Path::new).filter(|directory| directory.exists()).collect(),
     };
 
-    let mut files = 0;
+    let mut files = Vec::new();
     for directory in directories {
         for path in entries(directory)? {
-            let paths = if is_machine_directory(&path) { entries(&path)? } else { vec![path] };
-            for path in paths.iter().filter(|path| is_active_file(path)) {
-                open(path)?;
+            if is_machine_directory(&path) {
+                files.append(&mut entries(&path)?);
+            } else {
+                files.push(path);
             }
-            files += paths.iter().filter(|path| path.extension().is_some_and(|it| it == "journal")).count();
         }
     }
-    if files > 0 {
-        return Ok(());
-    }
-    let named = journal.directory.as_ref().map(|directory| directory.display().to_string());
-    Err(AccessError::Empty(named.unwrap_or_else(|| SYSTEM_DIRECTORIES.join(" or "))))
+    files.retain(|path| path.extension().is_some_and(|it| it == "journal" || it == "journal~"));
+    Ok(files)
 }
 
 fn entries(directory: &Path) -> Result<Vec<PathBuf>, AccessError> {

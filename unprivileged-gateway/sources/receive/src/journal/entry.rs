@@ -153,7 +153,12 @@ fn first_value(fields: &Fields, name: &str) -> String {
 
 /// An entry without a unit is attributed to its program, or else to its transport, such as `kernel`.
 fn unit_of(fields: &Fields) -> String {
-    let names = ["_SYSTEMD_UNIT", "UNIT", "_SYSTEMD_USER_UNIT", "SYSLOG_IDENTIFIER", "_TRANSPORT"];
+    // All units of a user lie within `user@UID.service`, which stays the name of only their manager.
+    let user_unit = first_value(fields, "_SYSTEMD_USER_UNIT");
+    if !user_unit.is_empty() && user_unit != "init.scope" {
+        return user_unit;
+    }
+    let names = ["_SYSTEMD_UNIT", "UNIT", "SYSLOG_IDENTIFIER", "_TRANSPORT"];
     names.into_iter().map(|name| first_value(fields, name)).find(|unit| !unit.is_empty()).unwrap_or_default()
 }
 
@@ -172,7 +177,10 @@ fn level(priority: &str) -> Option<(i32, &'static str)> {
 
 /// Builds one request with a resource for each unit and set of labels, in order of first appearance. Also returns the
 /// pairs of an attribute and the label that it becomes. Dropped entries are omitted.
-pub(super) fn request(entries: &[Entry]) -> (LogsData, Pairs) {
+///
+/// If their times `may_be_wrong`, each is repeated as the observed time. Delivery can then tell it from a time that a
+/// stage has taken from the line.
+pub(super) fn request(entries: &[Entry], may_be_wrong: bool) -> (LogsData, Pairs) {
     type UnitRecords<'a> = ((&'a str, &'a Arc<Pairs>), Vec<LogRecord>);
     let mut groups: Vec<UnitRecords<'_>> = Vec::new();
     for entry in entries {
@@ -183,7 +191,7 @@ pub(super) fn request(entries: &[Entry]) -> (LogsData, Pairs) {
             groups.push((key, Vec::new()));
         }
         let (_, records) = &mut groups[at];
-        records.push(record(entry));
+        records.push(LogRecord { observed_time_unix_nano: if may_be_wrong { entry.at } else { 0 }, ..record(entry) });
     }
 
     let mut table: Pairs = JOURNAL_LABELS.map(|(attribute, label)| (attribute.into(), label.into())).into();
@@ -280,6 +288,16 @@ pub(super) mod tests {
     }
 
     #[test]
+    fn a_unit_of_a_user_has_its_own_name() {
+        for (user_unit, expected) in [("backup.service", "backup.service"), ("init.scope", "user@1000.service")] {
+            let export = format!(
+                "__CURSOR=c\n__REALTIME_TIMESTAMP=1\n_SYSTEMD_UNIT=user@1000.service\n_SYSTEMD_USER_UNIT={user_unit}\n\n"
+            );
+            assert_eq!(parse(export.as_bytes()).expect("the entry is valid").unit, expected);
+        }
+    }
+
+    #[test]
     fn entries_of_one_unit_and_level_share_a_resource_and_keep_their_order() {
         let entry = |unit: &str, priority: &str, message: &str| {
             let line = format!(
@@ -288,7 +306,7 @@ pub(super) mod tests {
             parse(line.as_bytes()).expect("the entry is valid")
         };
         let (request, _) =
-            request(&[entry("a", "6", "1"), entry("b", "6", "2"), entry("a", "6", "3"), entry("a", "3", "4")]);
+            request(&[entry("a", "6", "1"), entry("b", "6", "2"), entry("a", "6", "3"), entry("a", "3", "4")], false);
         let counts: Vec<usize> = request.resource_logs.iter().map(|r| r.scope_logs[0].log_records.len()).collect();
         assert_eq!(counts, [2, 1, 1]);
     }

@@ -201,6 +201,7 @@ impl Receiver {
         loop {
             memory.reach((body.len() + capacity) as u64).await?;
             let mut writer = Writer::new(&self.labels, self.time, received_at, capacity);
+            writer.flags_times_of_receipt = self.intake.store().unset_clock().is_enabled();
             decode::decode(format, body, &mut writer).map_err(RequestError::Malformed)?;
             match writer.finish() {
                 Some(decoded) => return Ok(decoded),

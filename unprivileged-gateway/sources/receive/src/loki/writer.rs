@@ -105,6 +105,7 @@ pub(super) struct Writer<'a> {
     cache: &'a LabelCache,
     time: TimeSource,
     received_at: u64,
+    pub(super) flags_times_of_receipt: bool,
     out: Vec<u8>,
     /// The maximum of the length of `out` plus `overhead`.
     capacity: usize,
@@ -134,6 +135,7 @@ impl<'a> Writer<'a> {
             cache,
             time,
             received_at,
+            flags_times_of_receipt: false,
             out: Vec::with_capacity(capacity),
             capacity,
             overhead: 0,
@@ -284,6 +286,7 @@ impl<'a> Writer<'a> {
         let Some(part) = group.parts.last_mut() else { return };
         let record = Record {
             at,
+            has_time_of_receipt: self.flags_times_of_receipt && at == self.received_at + self.written,
             text: Cow::Borrowed(line),
             parsed_level: self.record.parsed_level.or(group.labels.level),
             trace_id: self.record.trace_id,

@@ -198,6 +198,7 @@ pub(super) struct ChunkContext {
     pub(super) host: String,
     /// The time at which the frame was received, in Unix nanoseconds.
     pub(super) received_at: u64,
+    pub(super) flags_times_of_receipt: bool,
 }
 
 /// The peer in the intake metadata.

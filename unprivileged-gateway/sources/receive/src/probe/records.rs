@@ -198,6 +198,9 @@ impl OpenRecords {
         source.closed_at = None;
 
         let held_before = source.held_bytes();
+        if context.flags_times_of_receipt {
+            source.stream.flag_times_of_receipt();
+        }
         let times = Times { received_at: context.received_at, clock: source.record_clock };
         let (consumed, has_other_encoding) = file.decode_lines(offset, bytes, |text, source_len| {
             let consumed = source.stream.push(rules, text, source_len as u64, times) as usize;

@@ -333,7 +333,8 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
     }
 
     fn chunk_context(&self) -> ChunkContext {
-        ChunkContext { host: self.host.clone(), received_at: now_ns() }
+        let flags_times_of_receipt = self.context.intake.store().unset_clock().is_enabled();
+        ChunkContext { host: self.host.clone(), received_at: now_ns(), flags_times_of_receipt }
     }
 
     fn handle_log_bytes(&mut self, seq: u64, head: LogBytes, bulk: Vec<u8>, permit: Permit) -> Result<(), String> {

@@ -108,6 +108,7 @@ impl Batch {
 }
 
 pub(super) struct Encoder {
+    pub(super) flags_times_of_receipt: bool,
     /// The section and its `relabel`, as the counters name them.
     rule: Arc<str>,
     drop_rule: Arc<str>,
@@ -128,6 +129,7 @@ impl Encoder {
     pub(super) fn new(section: &str, config: &SyslogReceiver) -> Result<Encoder, SettingsError> {
         let zone = config.zone().ok_or(SettingsError::UnknownZone)?;
         Ok(Encoder {
+            flags_times_of_receipt: false,
             rule: section.into(),
             drop_rule: format!("{section}.relabel").into(),
             streams: Streams::new(config).map_err(SettingsError::Relabel)?,
@@ -206,6 +208,7 @@ impl Encoder {
 
         let record = Record {
             at: stream.timeline.place(Some(at), Reference::of_receipt(now)),
+            has_time_of_receipt: self.flags_times_of_receipt && !matches!(time, MessageTime::Valid(_)),
             text: message.text.as_bytes().into(),
             cut: is_cut,
             parsed_level: message.level(),

@@ -75,8 +75,9 @@ pub fn bind(
     shared: &ListenerContext,
 ) -> Result<Bound, OpenError> {
     let access = config.access(name);
-    let encoder = Encoder::new(&access.section, config)
+    let mut encoder = Encoder::new(&access.section, config)
         .map_err(|error| OpenError::Settings { section: access.section.to_string(), error })?;
+    encoder.flags_times_of_receipt = intake.store().unset_clock().is_enabled();
     let collector = Arc::new(Collector::new(encoder));
     let max_message = usize::try_from(config.max_message).unwrap_or(usize::MAX);
 

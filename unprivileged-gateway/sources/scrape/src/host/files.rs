@@ -32,7 +32,7 @@ pub(crate) enum Reason {
     /// The content does not match the kernel's documentation.
     Malformed,
     TooLarge,
-    /// A file system did not respond in time, such as a dead network mount.
+    /// Something did not respond in time, such as a dead network mount.
     Stuck,
 }
 
@@ -74,10 +74,11 @@ impl Root {
     }
 }
 
-fn unreadable(path: &Path, error: &io::Error) -> HostReadError {
+pub(super) fn unreadable(path: &Path, error: &io::Error) -> HostReadError {
     let reason = match error.kind() {
         io::ErrorKind::NotFound => Reason::Missing,
         io::ErrorKind::PermissionDenied => Reason::Denied,
+        io::ErrorKind::TimedOut => Reason::Stuck,
         _ => Reason::Failed,
     };
     HostReadError { what: path.display().to_string(), reason, detail: error.to_string() }

@@ -4,13 +4,16 @@
 //! only that collector. Names, labels and exclusions are those of Debian's node-exporter 1.5, and a test compares the
 //! two on the same machine. Other hardware metrics (RAID, link speed) are left to node-exporter.
 
+mod dbus;
 mod devices;
 pub(crate) mod files;
 mod hwmon;
 mod kernel;
 mod mounts;
 mod network;
+mod systemd;
 mod textfile;
+mod timex;
 
 #[cfg(test)]
 mod tests;
@@ -95,6 +98,8 @@ impl Host {
         let read = match (COLLECTORS.iter().find(|(known, _)| *known == name), name, &self.settings.textfile) {
             (Some((_, collector)), ..) => collector(&self.root, out),
             (None, "hwmon", _) => hwmon::collect(&self.root, out),
+            (None, "systemd", _) => systemd::collect(&self.root, out),
+            (None, "timex", _) => timex::collect(&self.root, out),
             (None, "textfile", Some(directory)) => textfile::collect(directory, out),
             (None, ..) => self.mounts.collect(&self.root, out),
         };
@@ -114,14 +119,20 @@ impl Host {
         }
     }
 
-    /// A kernel may lack what a collector reads, or keep it from ordinary users. Only the operator names a directory of
-    /// text files.
+    /// A kernel may lack what a collector reads, or keep it from ordinary users. But the operator knows that those
+    /// with a remedy of their own should work.
     fn raise(&self, collector: &str, unread: &HostReadError) -> Option<Raised> {
-        if matches!(unread.reason, Reason::Missing | Reason::Denied) && collector != "textfile" {
-            return None;
-        }
+        let remedy = match collector {
+            "systemd" => {
+                "D-Bus must run and know the gateway's user. In a container, mount /run/dbus below `scrape.host.root`."
+            }
+            "timex" => "Allow the system calls adjtimex and clock_adjtime, which systemd's ProtectClock forbids.",
+            "textfile" => "Repair that file or directory.",
+            _ if matches!(unread.reason, Reason::Missing | Reason::Denied) => return None,
+            _ => "Repair that file or mount.",
+        };
         let subject = format!("scrape.host ({collector})");
-        let finding = Finding::new(Kind::MetricsIncomplete, subject, unread.to_string(), "Repair that file or mount.");
+        let finding = Finding::new(Kind::MetricsIncomplete, subject, unread.to_string(), remedy);
         Some(self.telemetry.problems().raise(finding.asked_by("scrape.host")))
     }
 }
@@ -138,9 +149,10 @@ impl LocalTarget for Host {
     fn read(&self, writer: &mut SeriesWriter, at_ms: i64) -> Result<(), LocalReadError> {
         let mut out = SampleWriter { writer, at_ms };
         let mut outcomes = Vec::new();
-        let optional = [self.settings.hwmon.then_some("hwmon"), self.settings.textfile.as_ref().map(|_| "textfile")];
-        for name in COLLECTORS.iter().map(|(name, _)| *name).chain(["filesystem"]).chain(optional.into_iter().flatten())
-        {
+        let HostMetrics { hwmon, systemd, timex, textfile, .. } = &self.settings;
+        let optional = [("hwmon", *hwmon), ("systemd", *systemd), ("textfile", textfile.is_some()), ("timex", *timex)];
+        let optional = optional.into_iter().filter_map(|(name, is_on)| is_on.then_some(name));
+        for name in COLLECTORS.iter().map(|(name, _)| *name).chain(["filesystem"]).chain(optional) {
             self.collect(name, &mut out, &mut outcomes);
         }
         let duration = "node_scrape_collector_duration_seconds";

@@ -89,6 +89,19 @@ fn unreadable_file_is_skipped_and_counted_with_its_reason() {
 }
 
 #[test]
+fn a_missing_bus_is_a_problem_and_costs_no_other_series() {
+    let root = tree(&[]);
+    let telemetry = Telemetry::new();
+    let host =
+        Host::new(HostMetrics { root: root.path().into(), systemd: true, ..Default::default() }, telemetry.clone());
+    let (values, _) = read(&host);
+    assert_eq!(values["node_scrape_collector_success{collector=\"systemd\"}"], 0.0);
+    assert!(values.contains_key("node_load1{}"));
+    assert!(!values.keys().any(|series| series.starts_with("node_systemd") || series.starts_with("node_timex")));
+    assert!(host.reported_errors.lock()["systemd"].1.is_some());
+}
+
+#[test]
 fn no_byte_in_any_file_causes_a_panic() {
     let names =
         ["stat", "loadavg", "meminfo", "vmstat", "diskstats", "net/dev", "net/netstat", "net/snmp", "net/snmp6"];
@@ -220,7 +233,7 @@ fn compared(exporter: &Exporter, host: &Host) -> Vec<String> {
 #[ignore = "slow"]
 fn names_labels_types_and_values_are_those_of_debians_node_exporter() {
     let Some(exporter) = Exporter::start() else { return };
-    let host = Host::new(Default::default(), Telemetry::new());
+    let host = Host::new(HostMetrics { timex: true, ..Default::default() }, Telemetry::new());
     let mut wrong = Vec::new();
     for _ in 0..ROUNDS_MAX {
         wrong = compared(&exporter, &host);

@@ -178,8 +178,12 @@ impl Intake {
     }
 
     /// The header marks spans that are counted here, so that a gateway which receives them does not count them again.
+    /// It marks logs and scrapes whose times may be wrong.
     fn encode_header(&self, incoming: &IncomingFrame, are_spans_counted: bool) -> Vec<u8> {
-        if are_spans_counted {
+        if let Some(mark) = self.store.unset_clock().mark(incoming.kind, &incoming.intake_meta) {
+            let marked = IntakeMetadata { clock: Some(mark), ..incoming.intake_meta.clone() };
+            model::envelope::header(incoming.kind, &marked)
+        } else if are_spans_counted {
             let marked = IntakeMetadata { counted: self.derived.spans.counts(), ..incoming.intake_meta.clone() };
             model::envelope::header(incoming.kind, &marked)
         } else {

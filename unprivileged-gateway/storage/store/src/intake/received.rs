@@ -94,6 +94,7 @@ impl ReceivedLogs {
                 if draft.wants_time && !draft.own_time.is_some_and(|own| is_rounded(draft.record.at, own)) {
                     draft.record.at = timeline.place(draft.own_time, draft.reference);
                 }
+                draft.record.has_time_of_receipt &= draft.has_first_time();
                 stored::write(&mut body, &draft.record);
                 items += 1;
             }

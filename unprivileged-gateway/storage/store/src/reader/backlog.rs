@@ -5,11 +5,13 @@
 
 use crate::incoming::RefusalReason;
 use crate::recipient::Recipient;
-use crate::saved_state::READ_RETRY_DELAY;
+use crate::saved_state::{CANNOT_READ, READ_RETRY_DELAY};
+use crate::unset_clock::UnsetClock;
 use crate::{DropRule, INTAKE_OFF, Ledger, Outcome, QUARANTINE_FULL, QuarantineItem, QuarantineLog, Store};
 use config::OnQuarantineFull;
 use retry::Backoff;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use wal::{Frame, ReadBatch, Reader, Skipped};
@@ -22,6 +24,9 @@ const CHECK_SPACE_EVERY: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub struct Backlog {
     ledger: Arc<Ledger>,
+    unset_clock: Arc<UnsetClock>,
+    /// The frame that was last found to wait for the clock.
+    waiting_frame: Arc<AtomicU64>,
     quarantine: QuarantineLog,
     on_quarantine_full: OnQuarantineFull,
     stop: CancellationToken,
@@ -34,17 +39,26 @@ impl Backlog {
         on_quarantine_full: OnQuarantineFull,
         stop: CancellationToken,
     ) -> Backlog {
-        Backlog { ledger, quarantine: store.quarantine().clone(), on_quarantine_full, stop }
+        let (unset_clock, quarantine) = (store.unset_clock().clone(), store.quarantine().clone());
+        Backlog { ledger, unset_clock, waiting_frame: Arc::new(u64::MAX.into()), quarantine, on_quarantine_full, stop }
     }
 
-    /// Reads about `bytes`. It reports a failure itself, and the caller retries after [`READ_RETRY_DELAY`].
+    /// Reads about `bytes`, with the true times. Returns `None` after a failure, which it reports itself, and while the
+    /// next frame waits for the clock. The caller then retries after [`READ_RETRY_DELAY`].
     pub fn read(&self, reader: &mut Reader, bytes: usize) -> Option<ReadBatch> {
+        if self.unset_clock.is_waiting() && reader.position() == self.waiting_frame.load(Relaxed) {
+            return None;
+        }
         match reader.read(bytes) {
-            Ok(batch) => Some(batch),
+            Ok(mut batch) => {
+                if !self.unset_clock.correct_or_stop(&mut batch, reader) {
+                    return Some(batch);
+                }
+                self.waiting_frame.store(reader.position(), Relaxed);
+                (!batch.frames.is_empty() || !batch.skipped.is_empty()).then_some(batch)
+            }
             Err(error) => {
-                let Ledger { id: destination, signal, .. } = &*self.ledger;
-                tracing::error!(%destination, %signal, %error, "failed to read the WAL, will retry");
-                self.ledger.failed(format!("cannot read the WAL: {error}"), READ_RETRY_DELAY);
+                self.ledger.failed(format!("{CANNOT_READ} the WAL: {error}"), READ_RETRY_DELAY);
                 None
             }
         }

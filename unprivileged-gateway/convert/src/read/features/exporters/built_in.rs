@@ -24,7 +24,7 @@ pub(crate) const OWN: BuiltIn = BuiltIn { kind: SourceKind::Own, job: "bulkhead"
 
 /// The collectors of `scrape.host`, each with an expression for the names of its metrics. It is empty for
 /// those that have a key of their own.
-const COLLECTORS: [(&str, &str); 17] = [
+const COLLECTORS: [(&str, &str); 19] = [
     ("cpu", "node_cpu_.*"),
     ("diskstats", "node_disk_.*"),
     ("entropy", "node_entropy_.*"),
@@ -38,8 +38,10 @@ const COLLECTORS: [(&str, &str); 17] = [
     ("pressure", "node_pressure_.*"),
     ("sockstat", "node_sockstat_.*"),
     ("stat", "node_(?:boot_time_seconds|context_switches_total|forks_total|intr_total|procs_.*)"),
+    ("systemd", ""),
     ("textfile", ""),
     ("time", "node_time_.*"),
+    ("timex", ""),
     ("uname", "node_uname_info"),
     ("vmstat", "node_vmstat_.*"),
 ];
@@ -182,7 +184,7 @@ fn select_series(conversion: &mut Conversion, part: SourceSection<'_>, section: 
     if only.is_empty() {
         let names = COLLECTORS.map(|(name, _)| name).join(", ");
         let what = format!("the built-in host metrics have the same names, but only the collectors {names}");
-        conversion.changed(part, what, "run node_exporter for others, such as netclass and timex");
+        conversion.changed(part, what, "run node_exporter for others, such as netclass and nvme");
     }
     let is_off = |name: &str| {
         let is_in = |names: &[Text]| names.iter().any(|other| other.plain() == Some(name));
@@ -194,6 +196,14 @@ fn select_series(conversion: &mut Conversion, part: SourceSection<'_>, section: 
         out.put_if_set(key, given.filter(|given| given.plain() != Some(default) && !is_unused).map(Yaml::Text));
     }
     out.put_if_set("hwmon", (!is_off("hwmon")).then(|| Yaml::word(true)));
+    out.put_if_set("timex", (!is_off("timex")).then(|| Yaml::word(true)));
+    // The exporter collects systemd's units only on request.
+    let names_systemd = only.iter().chain(&enabled).any(|name| name.plain() == Some("systemd"));
+    if names_systemd && !is_off("systemd") {
+        out.put("systemd", Yaml::word(true));
+        let what = "systemd's targets have no `node_systemd_unit_state`";
+        conversion.changed(part, what, "query `node_systemd_system_running` or the services of a target instead");
+    }
     let dropped = COLLECTORS.iter().filter(|(name, metrics)| is_off(name) && !metrics.is_empty());
     let off: Vec<&str> = dropped.map(|(_, metrics)| *metrics).collect();
     let mut dropped = Vec::from_iter((!off.is_empty()).then(|| vec![Test::new("name", off.join("|"))]));

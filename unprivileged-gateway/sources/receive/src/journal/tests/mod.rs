@@ -1,12 +1,18 @@
 //! Tests the reader on a growing journal directory that systemd-journal-remote writes.
 
+mod boots;
+
 use super::*;
 use config::{FakeEnvironment, Request, load};
 use otlp_types::logs::LogsData;
+use prost::Message;
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 use std::thread::JoinHandle;
+use std::time::Duration;
 use store::Storage;
+use telemetry::Telemetry;
 use tokio_util::sync::DropGuard;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -51,25 +57,31 @@ fn write_with(
     entries: std::ops::Range<u32>,
     more: impl Fn(u32) -> String,
 ) {
+    let mut export = String::new();
+    for i in entries {
+        let at = 1_700_000_000_000_000_u64 + u64::from(i);
+        let more = more(i);
+        let usual = format!("MESSAGE=entry {i}\nPRIORITY={}\n_SYSTEMD_UNIT=unit{}.service\n", i % 8, i % 3);
+        export += &format!(
+            "__REALTIME_TIMESTAMP={at}\n__MONOTONIC_TIMESTAMP={i}\n_BOOT_ID=0123456789abcdef0123456789abcdef\n\
+             {}_HOSTNAME=h1\n{more}\n",
+            if more.contains("_SYSTEMD_UNIT=") { "" } else { &usual },
+        );
+    }
+    import(remote, &directory.join(file), &export);
+}
+
+/// Appends entries in the export format to a journal file.
+fn import(remote: &Path, file: &Path, export: &str) {
     let mut child = journal_remote(remote)
-        .arg(format!("--output={}", directory.join(file).display()))
+        .arg(format!("--output={}", file.display()))
         .args(["--split-mode=none", "-"])
         .stdin(Stdio::piped())
         .stderr(Stdio::null())
         .spawn()
         .expect("the writer starts");
     let mut input = child.stdin.take().expect("stdin is piped");
-    for i in entries {
-        let at = 1_700_000_000_000_000_u64 + u64::from(i);
-        let more = more(i);
-        let usual = format!("MESSAGE=entry {i}\nPRIORITY={}\n_SYSTEMD_UNIT=unit{}.service\n", i % 8, i % 3);
-        let text = format!(
-            "__REALTIME_TIMESTAMP={at}\n__MONOTONIC_TIMESTAMP={i}\n_BOOT_ID=0123456789abcdef0123456789abcdef\n\
-             {}_HOSTNAME=h1\n{more}\n",
-            if more.contains("_SYSTEMD_UNIT=") { "" } else { &usual },
-        );
-        input.write_all(text.as_bytes()).expect("the entry is written");
-    }
+    input.write_all(export.as_bytes()).expect("the entries are written");
     drop(input);
     assert!(child.wait().expect("the writer exits").success());
 }
@@ -206,7 +218,7 @@ fn changed_filters_and_labels_continue_at_the_stored_position() {
 fn the_position_of_earlier_releases_is_kept() {
     let settings = Journal { units: vec!["a".into()], min_priority: Some(config::Priority::Err), ..Journal::default() };
     let earlier = xxhash_rust::xxh3::xxh3_128(br#"None ["a"]"#).to_le_bytes();
-    assert_eq!(stream(JournalSource { name: None, settings: &settings }), earlier);
+    assert_eq!(position::source_id(JournalSource { name: None, settings: &settings }), earlier);
 }
 
 #[test]
@@ -215,7 +227,7 @@ fn the_reader_stops_while_it_retries_a_missing_directory() {
     std::fs::remove_dir(node.dir.path().join("j")).expect("the directory is removed");
     let (stop, thread) = node.start();
     // A failed attempt changes no counter. This sleep usually covers one, and the reader must stop in either case.
-    std::thread::sleep(POLL_INTERVAL);
+    std::thread::sleep(Duration::from_millis(100));
     stop.token().cancel();
     thread.join().expect("the reader stops although journalctl fails");
     node.storage.close();

@@ -1,0 +1,231 @@
+//! Gives the true times to the records from before this machine's clock was set (ADR 54).
+//!
+//! An *offset* is the steady clock less the wall clock, so it changes by the size of each step. Frames are marked with
+//! the offset at their receipt, and [`correct`] shifts their times to the offset with which the boot's clock was set.
+//!
+//! Invariant: without `node.wait_for_clock` nothing is marked or delayed. Frames that have a mark are still corrected.
+//!
+//! Limitation: a suspended machine's monotonic clock stands still, so its journal is not corrected.
+
+mod correct;
+
+use model::envelope::{ClockMark, FrameKind, IntakeMetadata};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+use telemetry::Telemetry;
+use telemetry::problems::{Finding, Kind, Raised};
+use telemetry::steady_clock::STEP_NS_MIN;
+use wal::{Frame, ReadBatch, Reader};
+
+/// After a step, the kernel is given this long to call the clock synchronised, in case another step follows.
+const SET_AFTER_STEP: Duration = Duration::from_secs(30);
+/// A record is stored within this time of its receipt, such as a slow scrape or a line that waits for the next one.
+const STORED_WITHIN: Duration = Duration::from_secs(600);
+/// An ordinary boot sets its clock sooner, and is no problem.
+const PROBLEM_AFTER: Duration = Duration::from_secs(10);
+/// The number of boots whose offsets are kept for their backlogs.
+const BOOTS_MAX: usize = 256;
+
+/// What is known about the clock of one boot.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct BootClock {
+    /// A random number for the marks. They mean nothing without this entry, so they must not match a new one.
+    number: u64,
+    kernel_id: String,
+    /// The offset with which the clock was set, or else the latest one.
+    offset: i64,
+    /// The time of the steady clock at which it was found to be set.
+    set_at: Option<u64>,
+}
+
+/// What the machine says at one moment.
+pub(crate) struct Facts {
+    pub(crate) is_synchronised: io::Result<bool>,
+    pub(crate) uptime: Duration,
+    /// Waiting would make the WAL refuse records.
+    pub(crate) lacks_space: bool,
+}
+
+#[derive(Default)]
+struct State {
+    earlier: Vec<BootClock>,
+    /// This is `None` without `node.wait_for_clock`.
+    current: Option<BootClock>,
+    stepped_at: Option<u64>,
+    problem: Option<(String, Raised)>,
+}
+
+pub struct UnsetClock {
+    wait: Duration,
+    telemetry: Telemetry,
+    state: Mutex<State>,
+    /// These spare the lock for frames that need nothing.
+    is_marking: AtomicBool,
+    is_waiting: AtomicBool,
+    has_boots: bool,
+}
+
+impl UnsetClock {
+    /// `wait` is `node.wait_for_clock`, and `boots` is what [`UnsetClock::boots`] has last returned.
+    pub(crate) fn new(wait: Option<Duration>, mut boots: Vec<BootClock>, boot_id: &str, telemetry: Telemetry) -> Self {
+        let mut current = None;
+        if wait.is_some() {
+            current = boots.pop_if(|boot| boot.kernel_id == boot_id).or_else(|| {
+                let offset = telemetry.clock().offset_ns();
+                Some(BootClock { number: fastrand::u64(..), kernel_id: boot_id.to_owned(), offset, set_at: None })
+            });
+            boots.drain(..boots.len().saturating_sub(BOOTS_MAX));
+        }
+        UnsetClock {
+            wait: wait.unwrap_or_default(),
+            telemetry,
+            is_marking: current.is_some().into(),
+            is_waiting: current.as_ref().is_some_and(|boot| boot.set_at.is_none()).into(),
+            has_boots: current.is_some() || !boots.is_empty(),
+            state: Mutex::new(State { earlier: boots, current, ..State::default() }),
+        }
+    }
+
+    /// Whether sources should flag the lines that get the time of their receipt.
+    pub fn is_enabled(&self) -> bool {
+        !self.wait.is_zero()
+    }
+
+    /// Returns the state to save.
+    pub(crate) fn boots(&self) -> Vec<BootClock> {
+        let state = self.state.lock();
+        state.earlier.iter().chain(&state.current).cloned().collect()
+    }
+
+    /// Notices that the clock has been set, or that the wait has ended. `read_facts` is not called after the former.
+    pub(crate) fn check(&self, read_facts: impl FnOnce() -> Facts) {
+        let state = &mut *self.state.lock();
+        let Some(boot) = &mut state.current else { return };
+        let clock = self.telemetry.clock();
+        if let Some(set_at) = boot.set_at {
+            self.is_marking.store(clock.now_ns() < set_at + STORED_WITHIN.as_nanos() as u64, Relaxed);
+            return;
+        }
+
+        // A daemon steps the clock before it calls it synchronised, so the offset is read afterwards.
+        let Facts { is_synchronised, uptime, lacks_space } = read_facts();
+        let (offset, now) = (clock.offset_ns(), clock.now_ns());
+        if std::mem::replace(&mut boot.offset, offset).abs_diff(offset) >= STEP_NS_MIN {
+            state.stepped_at = Some(now);
+        }
+        let has_stepped = state.stepped_at.is_some_and(|at| now >= at + SET_AFTER_STEP.as_nanos() as u64);
+        if has_stepped || matches!(is_synchronised, Ok(true)) {
+            boot.set_at = Some(now);
+            state.problem = None;
+            self.is_waiting.store(false, Relaxed);
+            tracing::info!("the clock is set; the records of this boot are delivered with their true times");
+            return;
+        }
+
+        let is_waiting = is_synchronised.is_ok() && uptime < self.wait && !lacks_space;
+        self.is_waiting.store(is_waiting, Relaxed);
+        let (text, remedy) = describe(&is_synchronised, is_waiting.then_some(self.wait));
+        if state.problem.as_ref().is_none_or(|(known, _)| *known != text) {
+            tracing::warn!("the clock: {text}");
+            let finding = Finding::new(Kind::ClockUnset, "the clock", &text, remedy).after(PROBLEM_AFTER);
+            state.problem = Some((text, self.telemetry.problems().raise(finding)));
+        }
+    }
+
+    /// Returns the mark for a frame that is about to be stored, if its times may be wrong.
+    pub(crate) fn mark(&self, kind: FrameKind, intake_meta: &IntakeMetadata) -> Option<ClockMark> {
+        if !self.is_marking.load(Relaxed) || !correct::may_have_own_times(kind, intake_meta) {
+            return None;
+        }
+        let state = self.state.lock();
+        let boot = state.current.as_ref()?;
+        let (offset, earlier_offset) = self.telemetry.clock().offsets_at(intake_meta.received_at);
+        let received_at = intake_meta.received_at.saturating_add_signed(offset);
+        // The first lines of a later frame may have been received before the step.
+        let is_late = boot.set_at.is_some_and(|set_at| received_at > set_at) && offset != boot.offset;
+        let is_right = boot.set_at.is_some() && offset == boot.offset && earlier_offset == offset;
+        (!is_late && !is_right).then_some(ClockMark { boot: boot.number, offset, earlier_offset })
+    }
+
+    /// Returns the offset that the clock had when it showed `wall_ns` to a journal's entry of this boot, if that time
+    /// may be wrong. `age` is the time since then on the monotonic clock.
+    pub fn offset_of_entry(&self, wall_ns: u64, age: Duration) -> Option<i64> {
+        let state = self.state.lock();
+        let boot = state.current.as_ref()?;
+        let written_at = i128::from(self.telemetry.clock().now_ns()) - age.as_nanos() as i128;
+        let offset = (written_at - i128::from(wall_ns)) as i64;
+        let is_right = |set_at: u64| written_at > set_at.into() || offset.abs_diff(boot.offset) < STEP_NS_MIN;
+        (!boot.set_at.is_some_and(is_right)).then_some(offset)
+    }
+
+    /// Returns the mark for a frame of a journal's entries, which share a result of [`UnsetClock::offset_of_entry`].
+    pub fn mark_of_entries(&self, entries_offset: i64) -> Option<ClockMark> {
+        let boot = self.state.lock().current.as_ref()?.number;
+        Some(ClockMark { boot, offset: self.telemetry.clock().offset_ns(), earlier_offset: entries_offset })
+    }
+
+    /// Whether the frames of this boot wait for the clock.
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.is_waiting.load(Relaxed)
+    }
+
+    /// Corrects the frames that `reader` has just returned. If one has to wait, the batch ends before it, the reader
+    /// returns to it, and so does this function with true.
+    pub(crate) fn correct_or_stop(&self, batch: &mut ReadBatch, reader: &mut Reader) -> bool {
+        if !self.has_boots {
+            return false;
+        }
+        let waiting_boot = self.state.lock().current.as_ref().filter(|_| self.is_waiting()).map(|boot| boot.number);
+        for frame in std::mem::take(&mut batch.frames) {
+            let marked = correct::open_marked(&frame);
+            if marked.as_ref().is_some_and(|(mark, _)| Some(mark.boot) == waiting_boot) {
+                reader.return_to(&frame);
+                return true;
+            }
+            batch.frames.push(match marked {
+                Some((mark, decoded)) => correct::corrected(frame, decoded, mark, self.true_offset(mark)),
+                None => frame,
+            });
+        }
+        false
+    }
+
+    /// Returns a frame with what is known of its true times, and without its mark.
+    pub fn corrected(&self, frame: Frame) -> Frame {
+        match self.has_boots.then(|| correct::open_marked(&frame)).flatten() {
+            Some((mark, decoded)) => correct::corrected(frame, decoded, mark, self.true_offset(mark)),
+            None => frame,
+        }
+    }
+
+    /// Returns `None` for a boot of another machine, or one that is forgotten.
+    fn true_offset(&self, mark: ClockMark) -> Option<i64> {
+        let state = self.state.lock();
+        match &state.current {
+            Some(boot) if boot.number == mark.boot && boot.set_at.is_none() => Some(self.telemetry.clock().offset_ns()),
+            current => state.earlier.iter().chain(current).find(|it| it.number == mark.boot).map(|boot| boot.offset),
+        }
+    }
+}
+
+/// Returns the text and the remedy of the problem. `wait` is the time since the boot until which records wait.
+fn describe(is_synchronised: &io::Result<bool>, wait: Option<Duration>) -> (String, &'static str) {
+    if let Err(error) = is_synchronised {
+        let remedy = "Allow the system calls adjtimex and clock_adjtime, which systemd's ProtectClock forbids.";
+        return (format!("the kernel does not tell whether it is synchronised, so no record waits: {error}"), remedy);
+    }
+    let text = match wait {
+        Some(wait) => format!(
+            "it is not synchronised, so logs and scrapes wait for their true times until {} after the boot",
+            model::quantity::print_duration(wait)
+        ),
+        None => "it is not synchronised, and logs and scrapes are delivered with times that may be wrong".to_owned(),
+    };
+    (text, "Check the time daemon and its server, as with `timedatectl timesync-status`.")
+}
+
+#[cfg(test)]
+mod tests;
