@@ -98,6 +98,11 @@ let
     in
     unit ? ImportCredential || lib.any (key: lib.any provides (lib.toList (unit.${key} or [ ]))) keys;
   usesSettings = options.services.bulkhead.gateway.configFile.highestPrio == (lib.mkOptionDefault null).priority;
+  # The module cannot see what a `configFile` asks for.
+  readsClockState =
+    !usesSettings
+    || (cfg.settings.node.wait_for_clock or null) != null
+    || (cfg.settings.scrape.host.timex or null) == true;
   # Returns the keys that a definition of `settings` sets, each as a list of names.
   keysOf =
     key: value:
@@ -515,7 +520,7 @@ in
         PrivateUsers = !hasPrivilegedPort;
         ProtectHome = true;
         # It would forbid asking whether the clock is synchronised. Without CAP_SYS_TIME the clock cannot be set.
-        ProtectClock = false;
+        ProtectClock = !readsClockState;
         # "pid" would hide /proc/stat, /proc/meminfo and the other sources of host metrics.
         ProcSubset = "all";
         # The traffic of a container is read through one of its processes.
@@ -530,9 +535,8 @@ in
           "~@privileged @resources"
           # Searches lower the priority of their threads.
           "setpriority"
-          # These read the state of the clock's synchronisation.
-          "adjtimex clock_adjtime"
-        ];
+        ]
+        ++ lib.optional readsClockState "adjtimex clock_adjtime";
         LimitNOFILE = 65536;
         # The gateway stops within 5 s on a restart.
         TimeoutStopSec = 10;

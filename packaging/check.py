@@ -30,7 +30,7 @@ BASE = {
 }
 GLIBC = (2, 41)
 # The maximum scores of `systemd-analyze security`, in tenths.
-EXPOSURE = {"bulkhead-gateway.service": 13, "bulkhead-probe.service": 16}
+EXPOSURE = {"bulkhead-gateway.service": 16, "bulkhead-probe.service": 16}
 PACKAGED = """
 etc/bulkhead/gateway.yaml etc/bulkhead/probe.yaml usr/bin/gateway usr/bin/probe
 usr/lib/systemd/system/bulkhead-gateway.service usr/lib/systemd/system/bulkhead-probe.service

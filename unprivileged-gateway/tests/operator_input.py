@@ -257,7 +257,7 @@ PLACES: list[tuple[str, Reader, str, list[str]]] = [
     ("the probe's patterns", within(probe, "logs: {pods: {exclude: '@'}}"), "*.{gz,tmp}",
         ["*.{gz,tmp => *.{gz", "*.gz,*.tmp => *.gz,", r".*\.gz$ => .gz$", "${SITE}.log => SITE"]),
     ("the probe's flags", lambda directory, text: probe(directory, "", flags=text), "--max-age pods=7d",
-        ["--max-age pdos=7d => pdos", "--max-age pods=7d,x => 7d,x", "--window 1m => 1m"]),
+        ["--max-age pdos=7d => pdos", "--max-age pods=7d,x => 7d,x", "--window 2m => 2m"]),
     ("the probe's files beside --files", partial(probe, flags="--no-logs --files b=/b"), "logs: {}",
         ["logs: {files: {a: /a}} => logs.files"]),
     ("the probe's variables", lambda directory, text: probe(directory, "", variables=text), "BULKHEAD_EXCLUDE=pods=a",
