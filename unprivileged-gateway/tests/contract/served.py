@@ -27,6 +27,7 @@ FINAL_REQUESTS = (
     "/wal/replay/",
     "/quarantine/replay",
     "/wal/forget/",
+    "/wal/purge",
     "/wal/set-aside/",
     "/leave",
 )

@@ -6,7 +6,9 @@ from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+import backlog
 import counts
+import labels
 import leaks
 import names
 import tenants
@@ -30,7 +32,28 @@ def main() -> int:
             "the source decides the tenant": partial(tenants.check_tenants, bin_dir, root / "tenants"),
             "each rule shows what it has done": partial(counts.check_counts, bin_dir, root / "counts"),
             "secrets are found without a rule": partial(leaks.check_search, bin_dir, root / "search"),
+            "a new stage hides in the quarantine": partial(backlog.check_quarantine, bin_dir, root / "quarantine"),
+            "a new stage hides on the way to a core": partial(backlog.check_core, bin_dir, root / "core"),
+            "a new stage keeps earlier hashes": partial(backlog.check_edited_hash, bin_dir, root / "hashes"),
+            "a new stage hides in a release": partial(backlog.check_release, bin_dir, root / "release"),
+            "a preview lists changed lines": partial(backlog.check_preview, bin_dir, root / "preview"),
+            "check warns about labels of OTLP": partial(labels.check_warnings, bin_dir, root / "warnings"),
+            "sample keeps histograms whole": partial(labels.check_sampled_histograms, bin_dir, root / "histograms"),
         }
+        hashing = [backlog.HASHING]
+        for name, own, other in [("leaves", hashing, []), ("takes over", [], hashing), ("does both", hashing, hashing)]:
+            test = partial(backlog.check_hand_over, bin_dir, root / f"member {name}", own, other)
+            tests[f"a new stage hides on the member that {name}"] = test
+        for name, stage, parse, is_killed in [
+            ("hashes", backlog.HASHING, "off", True),
+            ("hashes parsed lines", backlog.HASHING, {"format": "json", "metadata": "all"}, False),
+            ("deletes", backlog.DELETING, "off", False),
+        ]:
+            test = partial(backlog.check_backlog, bin_dir, root / f"backlog {name}", stage, parse, is_killed)
+            tests[f"a new stage {name} in the backlog"] = test
+        for seed in range(options.seeds):
+            compare = partial(labels.check_labels, bin_dir, root / f"labels-{seed}", seed)
+            tests[f"every source gets the same labels, seed {seed}"] = compare
         for number, rule in enumerate(leaks.RULES):
             for seed in range(options.seeds):
                 test = partial(leaks.check_rule, bin_dir, root / f"{number}-{seed}", rule, seed)

@@ -4,6 +4,7 @@ use crate::graph::{
     Action, Destination, DestinationKind, Graph, Section, Step, Test, as_label, exactly, parse_section,
 };
 use crate::yaml_output::{Map, Yaml};
+use model::aliases::ALIASES;
 
 const ORDER: [&str; 15] = [
     "storage",
@@ -52,8 +53,10 @@ pub(super) fn document(graph: &Graph) -> Map {
     for source in graph.sources.all() {
         put_section(&mut out, &source.id.path(), source.section.clone());
     }
+    let has = |section, key| matches!(out.get(section), Some(Yaml::Map(keys)) if keys.get(key).is_some());
+    let has_otlp = has("receive", "otlp") || has("logs", "journal") || has("logs", "journals");
     for step in graph.steps.all() {
-        out.extend("process", vec![stage(step).into()]);
+        out.extend("process", vec![stage(step, has_otlp).into()]);
     }
     for to in graph.destinations.all() {
         put_section(&mut out, &["send", to.id.kind.key(), &to.id.name], destination(to));
@@ -100,12 +103,34 @@ pub(super) fn conditions(tests: &[Test]) -> Map {
     out
 }
 
-fn stage(step: &Step) -> Map {
+/// Whether `gateway check` asks for the sources of an action, if some have the form of OTLP.
+fn is_about_origin(action: &Action) -> bool {
+    let changes_derived = ["job", "instance", "exporter"].iter().any(|name| action.may_change(name));
+    let is_short_name = |name: &str| ALIASES.iter().any(|(label, _)| *label == name);
+    let changes_short = ALIASES.iter().any(|(label, _)| action.may_change(label));
+    let reads_short = |rule: &Yaml| {
+        let Yaml::Map(keys) = rule else { return false };
+        let Some(Yaml::List(names)) = keys.get("source_labels") else { return false };
+        names.iter().any(|name| matches!(name, Yaml::Text(name) if is_short_name(name.opening())))
+    };
+    match action {
+        Action::Set(..) | Action::Rename(..) | Action::DeleteOfSource(_) => changes_derived,
+        Action::Keep(_) | Action::Delete(_) | Action::Recase(..) => changes_derived || changes_short,
+        Action::Relabel(rules) => changes_derived || changes_short || rules.iter().any(reads_short),
+        _ => false,
+    }
+}
+
+fn stage(step: &Step, has_otlp: bool) -> Map {
     let mut out = Map::default();
     out.put("name", Yaml::text(&step.name));
     out.note("name", &step.part);
     out.put("signal", Yaml::word(step.signal));
     let mut selection = conditions(&step.tests);
+    // The other conditions have kept it from the records that it is not meant for.
+    if has_otlp && selection.get("source").is_none() && is_about_origin(&step.action) {
+        selection.put("source", Yaml::text(".*"));
+    }
     if let Action::Metric { conditions, .. } = &step.action {
         selection.put_list("any", conditions.iter().cloned());
     }

@@ -98,6 +98,8 @@ process:
   # loki.relabel.pods
   - name: pods
     signal: logs
+    where:
+      source: ".*"
     relabel:
       - source_labels: [ namespace ]
         regex: kube-system

@@ -25,6 +25,7 @@ use retry::{Backoff, Failure, Meaning};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use store::Store;
+use store::hiding::Hiding;
 use store::quarantine::{Header, ItemFormat};
 use store::reader::router::{Parts, Router};
 use wal::{Codec, DestinationId, Epoch, Frame};
@@ -68,6 +69,7 @@ pub struct ReplaySender {
     request_format: ItemFormat,
     router: Option<Router>,
     files: Arc<FileLabels>,
+    hiding: Arc<Hiding>,
     /// The lines of files that the last batch left unfinished. Each quarantined item gets an empty assembler instead.
     assembler: LineAssembler,
 }
@@ -91,6 +93,7 @@ impl ReplaySender {
             request_format: destination.request_format(),
             router,
             files: settings.files.clone(),
+            hiding: store.hiding().clone(),
             assembler: DeliveryPolicy::new(destination, &settings, signal).line_assembler(&settings),
         })
     }
@@ -164,16 +167,20 @@ impl ReplaySender {
 
     /// Returns the requests for a quarantined item, each with its tenant.
     fn requests_of(&mut self, header: &Header, bytes: &Bytes) -> Result<Vec<(String, Bytes)>, String> {
-        match ItemFormat::from_name(&header.format) {
-            None => Err(self.cannot_send(header)),
-            Some(ItemFormat::Frame) => self.requests_of_frame(header, bytes),
+        let (format, bytes) = match ItemFormat::from_name(&header.format) {
+            None => return Err(self.cannot_send(header)),
             Some(ItemFormat::RemoteWrite) => {
                 // `RemoteWrite` is `Series` compressed with Snappy, and only the plain form can be routed.
                 let series = snap::raw::Decoder::new().decompress_vec(bytes).map_err(|e| e.to_string())?;
-                self.requests_of_payload(header, ItemFormat::Series, &Bytes::from(series))
+                (ItemFormat::Series, Bytes::from(series))
             }
-            Some(format) => self.requests_of_payload(header, format, bytes),
+            Some(format) => (format, bytes.clone()),
+        };
+        let bytes = self.hiding.hidden_item(self.signal, header, format, &bytes)?;
+        if format == ItemFormat::Frame {
+            return self.requests_of_frame(header, &bytes);
         }
+        self.requests_of_payload(header, format, &bytes)
     }
 
     /// Routes and encodes an item that is a whole frame of the WAL.

@@ -34,6 +34,7 @@ mod outages;
 mod parameters;
 mod preview;
 mod problems;
+mod purge;
 mod release;
 pub mod reloads;
 mod sampling;
@@ -295,6 +296,7 @@ fn routes() -> Vec<(&'static str, MethodRouter<Arc<App>>)> {
         ("/api/v1/wal/quarantine/purge", post(wal::purge_quarantine)),
         ("/api/v1/wal/replay/{kind}/{name}", post(wal::replay)),
         ("/api/v1/wal/export/{log}", get(wal::export)),
+        ("/api/v1/wal/purge", post(purge::purge)),
         ("/api/v1/wal/forget/{kind}/{name}", post(forget::forget)),
         ("/api/v1/wal/set-aside/{kind}/{name}", post(wal::set_aside)),
         ("/api/v0/web/peers", get(cluster::peers)),

@@ -148,7 +148,7 @@ fn is_shared(method: &str, path: &str) -> bool {
         ("GET", Some("services" | "targets" | "usage" | "series" | "query_range")) => true,
         ("GET", Some("stored/logs" | "stored/spans" | "sampling/preview" | "status/node")) => true,
         ("GET", Some(path)) => path.starts_with("search/"),
-        ("POST", Some(path)) => path == "release" || path.starts_with("wal/forget/"),
+        ("POST", Some(path)) => ["release", "wal/purge"].contains(&path) || path.starts_with("wal/forget/"),
         _ => false,
     }
 }

@@ -44,6 +44,10 @@ pub trait WalAdmin: Send + Sync + 'static {
     fn forget(&self, _kind: &str, _name: &str) -> Result<ForgetResponse, ApiError> {
         Err(no_wal())
     }
+    /// Deletes the delivered records of a signal, or only counts them. Fails with 409 during a replay or another purge.
+    fn purge_signal(&self, _signal: Signal, _is_confirmed: bool) -> Result<api::PurgedRecords, ApiError> {
+        Err(no_wal())
+    }
     /// Quarantines the records that a destination keeps failing on. Fails with 404 if the destination is unknown, and
     /// with 409 if there are no such records.
     fn set_aside(&self, _destination: &DestinationId) -> Result<SetAsideResponse, ApiError> {

@@ -78,6 +78,16 @@ impl WalAdmin for StoreAdmin {
         item.ok_or_else(|| ApiError::missing(format!("no quarantined item has the ID {id}")))
     }
 
+    fn purge_signal(&self, signal: Signal, is_confirmed: bool) -> Result<api::PurgedRecords, ApiError> {
+        let _replaying = self.lock_replay()?;
+        let purged = self.storage.purge(signal, is_confirmed);
+        let purged = purged.map_err(|error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
+        if is_confirmed {
+            tracing::warn!(%signal, records = purged.records, "delivered records deleted by `wal purge`");
+        }
+        Ok(purged)
+    }
+
     fn forget(&self, kind: &str, name: &str) -> Result<ForgetResponse, ApiError> {
         let id = DestinationId::new(kind, name);
         let dropped = self.storage.store.forget(&id, &self.config.load()).map_err(|e| {

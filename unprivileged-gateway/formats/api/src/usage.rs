@@ -154,6 +154,11 @@ deserializable!(
         pub messages: Vec<TakenMessage>,
         /// The records that would no longer be sent, and whose messages are not listed.
         pub other_records: u64,
+        /// Like `messages` and `other_records`, for the records that would still be sent, but with another message.
+        #[serde(default)]
+        pub changed_messages: Vec<TakenMessage>,
+        #[serde(default)]
+        pub other_changed_records: u64,
         /// The spans that would still be sent, but without their parents.
         pub orphaned_spans: u64,
     }

@@ -170,6 +170,31 @@ deserializable!(
         pub next: Option<u64>,
     }
 
+    pub struct SignalPurgeResponse {
+        #[cfg_attr(test, schemars(with = "crate::openapi::SignalName"))]
+        pub signal: String,
+        /// Whether the records were deleted, and not only counted.
+        pub is_confirmed: bool,
+        pub nodes: Vec<NodePurge>,
+    }
+
+    pub struct NodePurge {
+        pub name: String,
+        pub purged: PurgedRecords,
+        /// Why the node has not answered, or could not delete the records.
+        pub error: Option<String>,
+    }
+
+    /// The delivered records of one signal on one node.
+    pub struct PurgedRecords {
+        pub records: u64,
+        pub bytes: u64,
+        /// The records that stay, because they or later ones of their segment are still needed.
+        pub kept_records: u64,
+        /// The destinations that need them.
+        pub needed_by: Vec<String>,
+    }
+
     pub struct ForgetResponse {
         pub destination: String,
         pub records: u64,

@@ -138,6 +138,10 @@ pub struct IntakeMetadata {
     /// Set if the frame was received before this machine's clock was set (ADR 54). Delivery removes it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub clock: Option<ClockMark>,
+    /// The fingerprints of what the stages have hidden in these records, unless they are those of `hiding.json`
+    /// (ADR 55). At most [`HIDDEN_MAX`] are kept.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hidden: Option<Vec<u32>>,
 }
 
 /// Tells by which clock the times of a frame were taken. An offset is the steady clock less the wall clock, in
@@ -246,6 +250,8 @@ pub const NAMED_LABELS_MAX: usize = 32;
 pub const SENDERS_MAX: usize = 512;
 /// The maximum encoded size of a sender, a process's memory or a connection's number, including the key.
 const SENDER_BYTES: usize = 26;
+/// The maximum number of things that the stages of one signal may hide.
+pub const HIDDEN_MAX: usize = 1024;
 /// The maximum encoded size of a [`ClockMark`] with its key.
 const CLOCK_BYTES: usize = 64;
 /// The maximum encoded size of a digest with its key.
@@ -258,6 +264,13 @@ const PROMOTED_OVERHEAD_BYTES: usize = 16;
 /// This cannot fail. The peer's name and the enrichment are truncated to the limits above, so that the logs of a pod
 /// with oversized labels are still accepted.
 pub fn header(kind: FrameKind, intake_meta: &IntakeMetadata) -> Vec<u8> {
+    header_with_hidden(kind, intake_meta, intake_meta.hidden.as_deref())
+}
+
+/// Like [`header`], with another value for [`IntakeMetadata::hidden`].
+pub fn header_with_hidden(kind: FrameKind, intake_meta: &IntakeMetadata, hidden: Option<&[u32]>) -> Vec<u8> {
+    let hidden = hidden.map(|all| &all[..all.len().min(HIDDEN_MAX)]);
+    let hidden_bytes = hidden.map_or(0, |all| PAIR_OVERHEAD_BYTES + 5 * all.len());
     let peer = floor_char(&intake_meta.peer, PEER_BYTES_MAX);
     let file = intake_meta.file.as_ref().map(EncodedFile::new);
     let file_bytes = file.as_ref().map_or(0, |f| FILE_OVERHEAD_BYTES + f.path.len() + f.labels_bytes);
@@ -275,7 +288,8 @@ pub fn header(kind: FrameKind, intake_meta: &IntakeMetadata) -> Vec<u8> {
     let senders = &intake_meta.senders[..intake_meta.senders.len().min(SENDERS_MAX)];
     let resident_kib = &intake_meta.resident_kib[..intake_meta.resident_kib.len().min(SENDERS_MAX)];
     let numbers = senders.len() + resident_kib.len() + usize::from(intake_meta.connection.is_some());
-    let numbers_bytes = digest_bytes + intake_meta.clock.map_or(0, |_| CLOCK_BYTES) + SENDER_BYTES * numbers;
+    let numbers_bytes =
+        hidden_bytes + digest_bytes + intake_meta.clock.map_or(0, |_| CLOCK_BYTES) + SENDER_BYTES * numbers;
     let missing = intake_meta.missing.as_ref().map(|missing| missing.shortened(NAME_BYTES_MAX));
     let missing_bytes = missing.as_ref().map_or(0, |missing| {
         MAP_OVERHEAD_BYTES + missing.names.iter().map(|name| PAIR_OVERHEAD_BYTES + name.len()).sum::<usize>()
@@ -321,6 +335,7 @@ pub fn header(kind: FrameKind, intake_meta: &IntakeMetadata) -> Vec<u8> {
         rules,
         sent,
         clock,
+        hidden,
     };
     let table = if resources.is_empty() { 0 } else { resources.written_max() };
     let wide = used + table > INTAKE_META_BYTES_MAX && table > 0;
@@ -383,6 +398,8 @@ struct EncodedMetadata<'a> {
     sent: &'a [(String, Vec<u32>)],
     #[serde(skip_serializing_if = "Option::is_none")]
     clock: Option<ClockMark>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hidden: Option<&'a [u32]>,
 }
 
 /// The borrowed form of [`FileRef`] for serialisation.
@@ -527,6 +544,7 @@ mod tests {
                     digest,
                     promoted,
                     clock: connection.map(|boot| ClockMark { boot, offset: i64::MIN, earlier_offset: i64::MAX }),
+                    hidden: digest.map(|_| vec![0, u32::MAX]),
                     received_at,
                     peer,
                     enrichment,

@@ -100,13 +100,12 @@ fn merged_text_if_named(pair: &[u8], name: &str) -> Result<Option<Vec<u8>>, Edit
     })
 }
 
-/// Calls `f` with the name and text of every attribute.
-pub(crate) fn each(message: &[u8], list_field: u32, f: &mut dyn FnMut(&[u8], &[u8])) -> Result<(), EditError> {
+type Reader<'f> = dyn FnMut(&[u8], &[u8]) -> Result<(), EditError> + 'f;
+
+/// Calls `read` with the name and the encoded value of every attribute.
+pub(crate) fn each(message: &[u8], list_field: u32, read: &mut Reader<'_>) -> Result<(), EditError> {
     for pair in all(message, list_field) {
-        with_pair(pair, |name, value| {
-            f(name, &text_of(value)?);
-            Ok(())
-        })?;
+        with_pair(pair, &mut *read)?;
     }
     Ok(())
 }

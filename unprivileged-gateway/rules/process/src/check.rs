@@ -30,7 +30,8 @@ pub(crate) fn matched_fields(stages: &[Stage]) -> Vec<String> {
             Action::Quota(settings) => names.extend(settings.per.as_deref()),
             Action::Metric(settings) => names.extend(settings.dimensions.iter().chain(&settings.value).map(|it| &**it)),
             Action::Redact(..) => names.push(ORIGINAL_LINE),
-            _ => {}
+            Action::Set(_) | Action::Delete(_) | Action::Rename(_) | Action::Relabel(_) => {}
+            Action::Transform(_) | Action::Sample(_) | Action::Sum(_) => {}
         }
     }
     let fields = names.into_iter().filter(|name| !["line", "level", "name"].contains(name));

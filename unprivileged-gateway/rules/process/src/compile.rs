@@ -11,6 +11,7 @@ pub(crate) fn compile(stages: &[Stage], options: CompileOptions<'_>) -> (Vec<Rul
     let mut budget = Budget::default();
     let mut rules: Vec<Rule> = Vec::new();
     let mut parsers = Vec::new();
+    let mut publishing = Vec::new();
     // The `sum` stages run last, because no stage is applied to the series that they produce.
     let (sums, others): (Vec<_>, Vec<_>) =
         stages.iter().enumerate().partition(|(_, stage)| matches!(stage.action, Action::Sum(_)));
@@ -21,8 +22,9 @@ pub(crate) fn compile(stages: &[Stage], options: CompileOptions<'_>) -> (Vec<Rul
         let has_parts = compiled.len() > 1;
         for (part, kinds::Compiled { selector, kind, error_mode }) in compiled.into_iter().enumerate() {
             let name = if has_parts { format!("{}.{part}", stage.name) } else { stage.name.clone() };
-            let writes_labels =
-                matches!(stage.action, Action::Set(_) | Action::Delete(_) | Action::Rename(_) | Action::Relabel(_));
+            if stage.action.publishes_values() {
+                publishing.push(rules.len());
+            }
             if let Some(parser) = kind.parser() {
                 parsers.push(parser.clone());
             }
@@ -37,7 +39,7 @@ pub(crate) fn compile(stages: &[Stage], options: CompileOptions<'_>) -> (Vec<Rul
                 error_mode,
                 in_doubt: stage.action.in_doubt(),
                 later_redactions: Vec::new(),
-                writes_labels,
+                writes_labels: stage.action.writes_labels(),
                 has_placeholder_times: options.has_placeholder_times,
                 has_joined_bodies: options.has_joined_bodies,
             });
@@ -45,11 +47,8 @@ pub(crate) fn compile(stages: &[Stage], options: CompileOptions<'_>) -> (Vec<Rul
         all_findings.extend(findings.into_iter().map(|finding| StageFinding { at, finding }));
     }
 
-    // These stages publish values of records, which must not reveal what a later stage redacts.
-    for at in 0..rules.len() {
-        if ["metric", "quota"].contains(&rules[at].action) {
-            rules[at].later_redactions = redactions(&rules[at + 1..], rules[at].signal);
-        }
+    for at in publishing {
+        rules[at].later_redactions = redactions(&rules[at + 1..], rules[at].signal);
     }
     (rules, all_findings)
 }

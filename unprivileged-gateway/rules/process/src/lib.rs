@@ -16,6 +16,7 @@
 //!
 //! - Each stage has a file beside `kinds/mod.rs`, and its key in `config`. `joined.rs` decides how `drop` treats a
 //!   record of several lines.
+//! - `label_editor.rs` says what a name means to the stages that write labels.
 //! - `route.rs` selects the records and tenants of a destination, and `release.rs` the held-back records that are sent
 //!   on demand.
 
@@ -27,6 +28,7 @@ mod forms;
 mod items;
 mod joined;
 mod kinds;
+mod label_editor;
 mod label_values;
 mod lifted;
 pub mod lines;
@@ -49,7 +51,7 @@ pub use expression::Name;
 pub use expression::functions::Template;
 pub use expression::notation::{Finding, Selector, Severity};
 pub use expression::{Comparison, FieldTest, Level, Quantity};
-pub use forms::{FrameFields, GroupContext, LineRecord, RecordView, SERVICE_KEYS, service_labels};
+pub use forms::{FrameFields, GroupContext, LineRecord, RecordView, SERVICE_KEYS, derived_labels, service_labels};
 pub use kinds::metric::MetricSettings;
 pub use kinds::quota::QuotaSettings;
 pub use kinds::redact::{Hasher, Replacement, Secret};
@@ -65,6 +67,7 @@ use expression::notation::InDoubt;
 use kinds::StageKind;
 use label_values::LabelValues;
 use logs::parse::Settings;
+use model::envelope::IntakeMetadata;
 use model::signal::Signal;
 use std::sync::Arc;
 
@@ -153,7 +156,9 @@ impl Stage {
             Action::Transform(groups) => conditions.extend(
                 groups.iter().map(|group| (format!("{}.conditions", group.key), &group.selector, group.context)),
             ),
-            _ => {}
+            Action::Parse(_) | Action::Redact(..) | Action::Sample(_) | Action::Quota(_) => {}
+            Action::Set(_) | Action::Delete(_) | Action::Rename(_) | Action::Relabel(_) => {}
+            Action::Metric(_) | Action::Sum(_) => {}
         }
 
         conditions.retain(|(_, selector, _)| !selector.leaves().is_empty());
@@ -213,7 +218,26 @@ impl Action {
         match self {
             Action::Redact(..) | Action::Delete(_) => InDoubt::Selects,
             Action::Drop(_) | Action::Sample(_) | Action::Quota(_) => InDoubt::Spares,
-            _ => InDoubt::AsWritten,
+            Action::Parse(_) | Action::Transform(_) | Action::Metric(_) | Action::Sum(_) => InDoubt::AsWritten,
+            Action::Set(_) | Action::Rename(_) | Action::Relabel(_) => InDoubt::AsWritten,
+        }
+    }
+
+    fn writes_labels(&self) -> bool {
+        match self {
+            Action::Set(_) | Action::Delete(_) | Action::Rename(_) | Action::Relabel(_) => true,
+            Action::Parse(_) | Action::Redact(..) | Action::Transform(_) => false,
+            Action::Drop(_) | Action::Sample(_) | Action::Quota(_) | Action::Metric(_) | Action::Sum(_) => false,
+        }
+    }
+
+    /// Whether it shows values of records elsewhere, which must not reveal what a later stage redacts.
+    fn publishes_values(&self) -> bool {
+        match self {
+            Action::Metric(_) | Action::Quota(_) => true,
+            Action::Parse(_) | Action::Redact(..) | Action::Transform(_) => false,
+            Action::Set(_) | Action::Delete(_) | Action::Rename(_) | Action::Relabel(_) => false,
+            Action::Drop(_) | Action::Sample(_) | Action::Sum(_) => false,
         }
     }
 
@@ -243,6 +267,21 @@ pub struct StagePipeline {
     matched_fields: Vec<String>,
     label_values: LabelValues,
     has_placeholder_times: bool,
+    input: Input,
+    /// See [`StagePipeline::with_mark`].
+    mark: Arc<[u32]>,
+}
+
+/// What the records of a pipeline are. A `where` on something that they no longer show is undecided.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Input {
+    /// Records that show all their fields.
+    #[default]
+    Whole,
+    /// Stored records that have passed a parser.
+    Parsed,
+    /// The records of a request to a backend.
+    Sent,
 }
 
 impl Default for StagePipeline {
@@ -252,6 +291,8 @@ impl Default for StagePipeline {
             matched_fields: Vec::new(),
             label_values: LabelValues::new(LABEL_VALUES_MAX),
             has_placeholder_times: false,
+            input: Input::Whole,
+            mark: Arc::default(),
         }
     }
 }
@@ -269,7 +310,7 @@ pub struct Rule {
     kind: Arc<dyn StageKind>,
     error_mode: ErrorMode,
     in_doubt: InDoubt,
-    /// Whether [`StageKind::labels`] also applies to the labels and metadata of single lines.
+    /// Whether its action edits labels.
     writes_labels: bool,
     /// See [`CompileOptions`].
     has_placeholder_times: bool,
@@ -326,6 +367,29 @@ impl StagePipeline {
     /// Sets the maximum number of values of a label that single records get.
     pub fn with_label_values(self, max: u32) -> StagePipeline {
         StagePipeline { label_values: LabelValues::new(max), ..self }
+    }
+
+    pub fn with_input(self, input: Input) -> StagePipeline {
+        StagePipeline { input, ..self }
+    }
+
+    /// Sets the numbers by which a [`stream::Batch`] tells which pipeline its records have passed.
+    pub fn with_mark(self, mark: &[u32]) -> StagePipeline {
+        StagePipeline { mark: mark.into(), ..self }
+    }
+
+    pub fn mark(&self) -> &[u32] {
+        &self.mark
+    }
+
+    /// Returns what the records of a frame share, as far as this pipeline's [`Input`] shows it.
+    #[inline]
+    pub fn frame_fields<'a>(&self, source: &'a str, intake_meta: &'a IntakeMetadata) -> FrameFields<'a> {
+        FrameFields {
+            lacks_parsed_fields: self.input == Input::Parsed,
+            sent_as: (self.input == Input::Sent).then_some(&intake_meta.tenant),
+            ..FrameFields::of(source, intake_meta)
+        }
     }
 
     /// Returns the names that the stages for logs refer to. A source's parser has to provide those that are its fields.

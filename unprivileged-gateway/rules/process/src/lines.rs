@@ -7,7 +7,8 @@
 //! A record inherits the labels of its file. A label of its own overrides the file's, and an empty one hides it.
 
 use crate::effect::Effect;
-use crate::forms::{FrameFields, LineRecord, OwnPart};
+use crate::forms::{FrameFields, LineEdit, LineRecord, OwnPart, STREAM};
+use crate::label_editor::LabelStage;
 use crate::tally::RuleTally;
 use crate::{Pairs, Rule, StagePipeline, StageSignal, Tally};
 use expression::Arena;
@@ -21,6 +22,7 @@ use logs::time::Reference;
 use model::aliases::is_same;
 use std::borrow::Cow;
 use std::cell::{OnceCell, RefCell};
+use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The file whose records are processed.
@@ -61,8 +63,8 @@ struct FileStage<'a> {
     selected: Selected,
     /// Whether the stage changes the file's labels.
     changes_file: bool,
-    /// A decision of the stage that is the same for all records of a stream, by [`stream_index`].
-    is_stream_kept: [OnceCell<bool>; 3],
+    /// What the stage does to the records that have no field which it concerns, by [`stream_index`].
+    stream_edits: [OnceCell<LineEdit>; 3],
 }
 
 /// Which records of a file the `where` of a stage selects, judged by the file's labels.
@@ -83,7 +85,7 @@ impl<'a> FileStage<'a> {
             // The condition fails if it needs a field that differs between the records.
             Err(_) => Selected::DependsOnRecord,
         };
-        FileStage { rule, labels, selected, changes_file: false, is_stream_kept: Default::default() }
+        FileStage { rule, labels, selected, changes_file: false, stream_edits: Default::default() }
     }
 
     /// Returns the stage's parser if it has `multiline` and selects the file. Lines are joined before any record
@@ -108,7 +110,9 @@ impl<'a> FileStage<'a> {
         let rule = self.rule;
         match self.selected {
             Selected::Nothing => false,
-            Selected::All => rule.kind.makes_fields(),
+            Selected::All => {
+                rule.kind.makes_fields() || rule.kind.as_label_stage().is_some_and(|it| it.concerns(STREAM))
+            }
             // What a stage writes to only some records becomes their own. One that cannot drop is assumed to write.
             Selected::DependsOnRecord => rule.kind.makes_fields() || !rule.can_drop() || rule.writes_labels,
         }
@@ -311,6 +315,28 @@ impl<'a> FileRules<'a> {
                 self.protect_file_labels(&mut draft.record);
             }
         }
+        self.apply_stages(draft, tally)
+    }
+
+    /// Applies stages that drop nothing to a stored record. The parser only lets their conditions read its fields.
+    pub fn apply_to_stored<'r>(&self, record: Record<'r>) -> Record<'r> {
+        let mut draft = Draft::received(record, self.source.frame.received_at);
+        if let Some(parser) = self.source.parser.filter(|parser| parser.reads_fields()) {
+            let parsed = parser.parse(&draft.record.text, draft.reference, None, &mut History::default());
+            for fields in [parsed.labels, parsed.metadata, parsed.matched] {
+                draft.matched.extend(fields);
+            }
+        }
+        self.apply_stages(&mut draft, &mut Tally::default());
+        draft.record
+    }
+
+    pub(crate) fn mark(&self) -> &Arc<[u32]> {
+        &self.pipeline.mark
+    }
+
+    #[inline(always)]
+    fn apply_stages(&self, draft: &mut Draft<'_>, tally: &mut Tally) -> bool {
         for (at, stage) in self.stages.iter().enumerate() {
             let labels_after = self.stages.get(at + 1).map_or(&self.after, |next| &next.labels);
             if self.apply_stage(stage, labels_after, draft, tally) == Effect::Dropped {
@@ -332,7 +358,7 @@ impl<'a> FileRules<'a> {
         draft: &mut Draft<'_>,
         tally: &mut Tally,
     ) -> Effect {
-        let FileStage { rule, labels, selected, changes_file, is_stream_kept } = stage;
+        let FileStage { rule, labels, selected, changes_file, stream_edits } = stage;
         let frame = FrameFields { received_at: draft.reference.received_at, ..self.source.frame };
         let mut tally = tally.of_rule(rule);
         if !stage.selects(draft, frame, &mut tally) {
@@ -341,7 +367,7 @@ impl<'a> FileRules<'a> {
         }
 
         let mut line = LineView {
-            is_stream_kept: &is_stream_kept[stream_index(draft.record.stream)],
+            stream_edit: &stream_edits[stream_index(draft.record.stream)],
             draft,
             labels,
             labels_after,
@@ -357,11 +383,8 @@ impl<'a> FileRules<'a> {
             effect = line.drop_matching_lines();
         }
 
-        if effect != Effect::Dropped {
-            let changes_record = line.update_own_labels();
-            if changes_record || *changes_file {
-                effect = Effect::Changed;
-            }
+        if effect != Effect::Dropped && *changes_file {
+            effect = Effect::Changed;
         }
         line.tally.count(effect, 1);
         effect
@@ -370,7 +393,7 @@ impl<'a> FileRules<'a> {
     /// Keeps a field that has the name of one of the file's labels as metadata, with the suffix that Loki uses.
     fn protect_file_labels(&self, record: &mut Record<'_>) {
         let is_taken = |name: &str| {
-            name == "stream" || self.source.known.iter().any(|(own, _)| is_same(own, name) || is_same(name, own))
+            name == STREAM || self.source.known.iter().any(|(own, _)| is_same(own, name) || is_same(name, own))
         };
         let own = record.labels.iter().chain(record.metadata.iter());
         for (name, value) in owned(own.filter(|(name, _)| is_taken(name))) {
@@ -442,8 +465,7 @@ pub(crate) struct LineView<'v, 'a> {
     pub(crate) arena: &'v mut Arena,
     /// Whether the stage has been applied to the file's labels.
     pub(crate) is_file_selected: bool,
-    /// Caches a decision that is the same for all records of this stream that have no fields.
-    pub(crate) is_stream_kept: &'v OnceCell<bool>,
+    stream_edit: &'v OnceCell<LineEdit>,
     pub(crate) tally: RuleTally<'v>,
 }
 
@@ -455,7 +477,7 @@ impl<'a> LineView<'_, 'a> {
             return None;
         }
 
-        let LineView { labels, frame, parser, is_stream_kept, .. } = *self;
+        let LineView { labels, frame, parser, stream_edit, .. } = *self;
         let mut draft = self.draft.clone();
         let mut uncounted = Tally::default();
         for rule in redactions {
@@ -470,7 +492,7 @@ impl<'a> LineView<'_, 'a> {
                     parser,
                     arena,
                     is_file_selected: false,
-                    is_stream_kept,
+                    stream_edit,
                     tally,
                 });
             }
@@ -485,27 +507,25 @@ impl<'a> LineView<'_, 'a> {
         }
     }
 
-    /// Writes the labels that the stage's result for the file does not cover. Returns whether there are any.
+    /// Applies a stage to the record's labels and metadata, as far as its result for the file does not cover them.
     #[inline]
-    fn update_own_labels(&mut self) -> bool {
-        let rule = self.tally.rule;
-        if !rule.writes_labels || !self.needs_own_labels() {
-            return false;
-        }
-        let changes = rule.kind.labels(&self.all_labels(), self.frame);
-        let has_changes = !changes.is_empty();
-        self.set_labels(changes);
-        has_changes
-    }
-
-    /// Whether the stage must compute labels for this record, because its result for the file does not cover it.
-    #[inline]
-    fn needs_own_labels(&self) -> bool {
-        if !self.is_file_selected {
-            return true;
-        }
+    pub(crate) fn edit_labels(&mut self, stage: &dyn LabelStage) -> Effect {
         let record = &self.draft.record;
-        record.labels.iter().chain(record.metadata.iter()).any(|(name, _)| self.tally.rule.kind.concerns(name))
+        let mut keys = record.labels.iter().chain(record.metadata.iter());
+        let is_plain = self.is_file_selected && !keys.any(|(key, _)| stage.concerns(key));
+        drop(keys);
+        let compute = || LineEdit::new(stage, self.labels, self.labels_after, record);
+        let edit = if is_plain { Cow::Borrowed(self.stream_edit.get_or_init(compute)) } else { Cow::Owned(compute()) };
+
+        let kind = &self.tally.rule.kind;
+        if edit.is_dropped {
+            let record = self.draft.as_record(self.frame, self.labels);
+            if !kind.is_drop_undecided(self.frame, &record, &mut self.tally) {
+                return Effect::Dropped;
+            }
+        }
+        edit.apply(&mut self.draft.record);
+        if edit.has_changed { Effect::Changed } else { kind.effect_without_change() }
     }
 
     /// Drops the record, except for the lines that the rule must spare.
@@ -522,18 +542,5 @@ impl<'a> LineView<'_, 'a> {
                 Effect::Changed
             }
         }
-    }
-
-    /// Returns the labels and metadata of the record and of its file, each name once.
-    pub(crate) fn all_labels(&self) -> Pairs {
-        let record = &self.draft.record;
-        let shared = self.labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        let mut all = Pairs::new();
-        for (name, value) in record.labels.iter().chain(record.metadata.iter()).chain(shared) {
-            if all.iter().all(|(existing, _)| existing != name) {
-                all.push((name.to_owned(), value.to_owned()));
-            }
-        }
-        all
     }
 }

@@ -1,47 +1,42 @@
-//! The names that `set`, `delete` and `rename` write.
+//! The names that `set`, `delete`, `rename` and `relabel` read and write.
 
 use expression::Name;
+use model::metric_names;
 use model::signal::Signal;
 
-/// A name in its attribute and label forms, with its value or new name.
+/// A name in its attribute and label forms, with the value that `set` gives it.
 #[derive(Clone, Debug)]
 pub(crate) struct WrittenName {
     pub(crate) name: Name,
     pub(crate) attribute: String,
     pub(crate) label: String,
     pub(crate) value: String,
-    /// The value, sanitised for use as a label name.
-    pub(crate) value_label: String,
-    /// The value as the new name of a `rename`.
-    pub(crate) new_name: Name,
 }
 
 impl WrittenName {
     pub(crate) fn new(name: &str, value: &str, signal: Signal) -> WrittenName {
-        let label = |name: &str| match name {
-            model::labels::NAME => name.to_owned(),
-            _ => model::metric_names::label(name),
-        };
         WrittenName {
             name: Name::attribute(name, signal),
             attribute: name.to_owned(),
-            label: label(name),
+            label: if name == model::labels::NAME { name.to_owned() } else { metric_names::label(name) },
             value: value.to_owned(),
-            value_label: label(value),
-            new_name: Name::attribute(value, signal),
         }
     }
 
-    /// Whether a label or an attribute has this name, in any spelling that a condition knows.
-    pub(crate) fn is(&self, key: impl AsRef<[u8]>) -> bool {
-        self.name.finds(key.as_ref())
+    /// Whether a label or an attribute has this name, in any spelling that a condition or a backend knows.
+    #[inline]
+    pub(crate) fn is(&self, key: &str) -> bool {
+        self.name.finds(key.as_bytes()) || self.is_label_of(key)
     }
 
-    /// Returns the keys of the labels that have this name and a value. The one that a condition reads comes first.
-    pub(crate) fn spellings_in<'a>(&self, labels: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<String> {
-        let found = labels.filter(|(key, value)| !value.is_empty() && (self.is(key) || *key == self.label));
-        let mut keys: Vec<String> = found.map(|(key, _)| key.to_owned()).collect();
-        keys.sort_by_key(|key| self.name.labels().position(|own| own == key).unwrap_or(usize::MAX));
-        keys
+    /// Whether a key and this name become the same label.
+    #[inline]
+    pub(crate) fn is_label_of(&self, key: &str) -> bool {
+        // Only these keys change their length when they become a label.
+        let is_odd = !key.is_ascii() || key.starts_with(|first: char| !first.is_ascii_alphabetic());
+        key == self.attribute
+            || key == self.label
+            || self.name.is_spelt(key.as_bytes())
+            || is_odd && metric_names::label(key) == self.attribute
     }
 }

@@ -7,8 +7,9 @@
 //! The shared levels are what encloses a record: its resource with the enrichment, its scope, and a point's metric.
 
 use crate::effect::Effect;
-use crate::forms::{FrameFields, GroupContext, RecordView};
+use crate::forms::{FrameFields, GroupContext, OtlpEdit, RecordView, SharedEdit, SharedLabels};
 use crate::items::{EditResult, walk};
+use crate::label_editor::LabelStage;
 use crate::parsed_otlp::with_parsed;
 use crate::point_identity::{forget_identity, identify_point};
 use crate::secrets::otlp::Edited;
@@ -24,7 +25,7 @@ use model::proto::otlp::{
 };
 use model::wire::{Fields, Value, put_bytes};
 use std::borrow::Cow;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 
 #[derive(Debug, Default, PartialEq)]
@@ -98,7 +99,7 @@ impl StagePipeline {
         }
         // All OTLP signals have the same source name, so any of their frame kinds will do.
         let source = intake_meta.source_name(FrameKind::OtlpLogs);
-        let frame = FrameFields::of(&source, intake_meta);
+        let frame = self.frame_fields(&source, intake_meta);
 
         let mut editor = RequestEditor { original: request, edited: None, edited_up_to: 0 };
         let mut fields = Fields(request);
@@ -423,10 +424,98 @@ impl<'p, 'a> GroupPass<'p, 'a> {
         })
     }
 
+    /// Applies a stage to the attributes of the selected records and of the levels that they share. The resource is
+    /// split if that gives different results for those levels.
+    pub(crate) fn edit_labels(mut self, stage: &dyn LabelStage) -> Result<bool, EditError> {
+        let (shared, max) = (self.shared(), self.max);
+        let mut results = SharedResults::default();
+        let mut of_scope: Option<ScopeEdit<'_>> = None;
+        let mut written = 0;
+        let tally = &mut self.tally.of_rule(self.rule);
+        let edited = walk(shared, &mut |record| {
+            let records = u32::from(record.is_effective);
+            if !tally.selects(record) {
+                tally.count(Effect::Unmatched, records);
+                results.of_records.push(UNCHANGED);
+                return Ok(FieldEdit::Keep);
+            }
+            let scope = match of_scope.take().filter(|known| known.scope == record.shared.scope) {
+                Some(known) => of_scope.insert(known),
+                None => of_scope.insert(ScopeEdit::new(stage, shared, record.shared.scope)?),
+            };
+            let own_edit = scope.labels.edit_of(record)?;
+            let edit = own_edit.as_ref().unwrap_or(&scope.of_plain_records);
+
+            let change = if !edit.is_dropped {
+                edit.apply(record)?
+            } else if tally.rule.kind.is_drop_undecided(shared.frame, record, tally) {
+                FieldEdit::Keep
+            } else if tally.rule.has_joined_bodies {
+                without_matching_lines(tally, record)
+            } else {
+                FieldEdit::Drop
+            };
+            if matches!(change, FieldEdit::Drop) {
+                tally.count(Effect::Dropped, records);
+                return Ok(change);
+            }
+            let result = match &own_edit {
+                _ if edit.is_dropped => UNCHANGED,
+                Some(own) => results.number_of(&own.shared),
+                None => *scope.plain_result.get_or_insert_with(|| results.number_of(&edit.shared)),
+            };
+            results.of_records.push(result);
+
+            let has_changed = result != UNCHANGED || !matches!(change, FieldEdit::Keep);
+            tally.count(if has_changed { Effect::Changed } else { Effect::Matched }, records);
+            if let FieldEdit::Put(record) | FieldEdit::Moved(_, record) = &change {
+                written += record.len();
+            }
+            if written + results.bytes(shared) > max { Err(EditError::TooLarge(max)) } else { Ok(change) }
+        })?;
+
+        let content = match edited {
+            EditResult::Removed => return Ok(true),
+            EditResult::Same => None,
+            EditResult::New(content) => Some(content),
+        };
+        if results.numbers.is_empty() {
+            return Ok(self.finish(content, None));
+        }
+        let edits: BTreeMap<usize, &SharedEdit> =
+            results.numbers.iter().map(|(edit, number)| (*number, edit)).collect();
+        self.split_by_results(content.as_deref().unwrap_or(shared.resource_group), &results.of_records, &edits)?;
+        Ok(true)
+    }
+
+    /// Outputs one resource for each of the `results` of its records. It halves them, so that many results take few
+    /// walks.
+    fn split_by_results(
+        &mut self,
+        content: &[u8],
+        results: &[usize],
+        edits: &BTreeMap<usize, &SharedEdit>,
+    ) -> Result<(), EditError> {
+        let (Some(&first), Some(&last)) = (results.iter().min(), results.iter().max()) else { return Ok(()) };
+        if first == last {
+            let edited = edits.get(&first).map(|edit| self.rewrite_shared(*edit, content)).transpose()?.flatten();
+            self.out.push(edited.unwrap_or_else(|| self.group.with_content(content.to_vec())));
+            return Ok(());
+        }
+        let middle = first.midpoint(last);
+        for is_lower in [true, false] {
+            let is_in_half = |result: &usize| (*result <= middle) == is_lower;
+            let whole = GroupContext { resource_group: content, ..self.shared() };
+            let half = filter_records(whole, results.iter().map(is_in_half))?;
+            self.split_by_results(&half, &Vec::from_iter(results.iter().copied().filter(is_in_half)), edits)?;
+        }
+        Ok(())
+    }
+
     /// Rewrites the selected records, and the levels that they share.
     ///
-    /// If `set` writes a resource attribute and selects `a` of the records `a` and `b`, the output is the old resource
-    /// with `b`, and then the changed one with `a`. Nothing is split if the shared levels stay as they are.
+    /// If `redact` changes a resource attribute and selects `a` of the records `a` and `b`, the output is the old
+    /// resource with `b`, and then the changed one with `a`. Nothing is split if the shared levels stay as they are.
     pub(crate) fn rewrite(mut self, rewrite: &dyn AttributeRewrite) -> Result<bool, EditError> {
         let shared = self.shared();
         let original = shared.resource_group;
@@ -518,6 +607,65 @@ impl<'p, 'a> GroupPass<'p, 'a> {
             _ => Ok(FieldEdit::Keep),
         };
         edit_each(content, resource_group::SCOPE_GROUPS, |container| Ok(edit(container, field)?.into()))
+    }
+}
+
+/// The result of the records whose shared levels stay as they are.
+const UNCHANGED: usize = 0;
+
+/// Numbers the different changes that a stage makes to the shared levels of one resource, from 1.
+#[derive(Default)]
+struct SharedResults {
+    numbers: BTreeMap<SharedEdit, usize>,
+    /// The result of each record that is kept.
+    of_records: Vec<usize>,
+}
+
+impl SharedResults {
+    fn number_of(&mut self, edit: &SharedEdit) -> usize {
+        if edit.resource.is_empty() && edit.attached.is_empty() {
+            return UNCHANGED;
+        }
+        if let Some(number) = self.numbers.get(edit) {
+            return *number;
+        }
+        self.numbers.insert(edit.clone(), self.numbers.len() + 1);
+        self.numbers.len()
+    }
+
+    /// Returns about the size of the copies of the resource.
+    fn bytes(&self, shared: GroupContext<'_>) -> usize {
+        self.numbers.len().saturating_sub(1) * (shared.resource.len() + shared.enrichment.len())
+    }
+}
+
+/// What a stage makes of the attributes that the records of one scope share.
+struct ScopeEdit<'a> {
+    scope: Vec<u8>,
+    labels: SharedLabels<'a>,
+    of_plain_records: OtlpEdit,
+    plain_result: Option<usize>,
+}
+
+impl<'a> ScopeEdit<'a> {
+    fn new(stage: &'a dyn LabelStage, shared: GroupContext<'a>, scope: &[u8]) -> Result<ScopeEdit<'a>, EditError> {
+        let labels = SharedLabels::new(stage, shared, scope)?;
+        Ok(ScopeEdit {
+            scope: scope.to_vec(),
+            of_plain_records: labels.edit_of_plain_record(),
+            labels,
+            plain_result: None,
+        })
+    }
+}
+
+impl AttributeRewrite for SharedEdit {
+    fn list(&self, list: List, message: &[u8]) -> Edited {
+        if list.is_resource { &self.resource } else { &self.attached }.change(message, list.number)
+    }
+
+    fn resource(&self, resource: &[u8]) -> Edited {
+        Ok(self.resource.add(resource, resource::ATTRIBUTES))
     }
 }
 

@@ -4,6 +4,7 @@
 
 use crate::effect::Effect;
 use crate::forms::{FrameFields, SeriesLabels, SeriesRecord};
+use crate::label_editor::{Form, LabelEditor, LabelStage, Layer};
 use crate::secrets::otlp::Edited;
 use crate::tally::RuleTally;
 use crate::{StagePipeline, StageSignal, Tally};
@@ -36,7 +37,7 @@ impl StagePipeline {
         let mut labels = LabelsBuilder::default();
         let mut arena = Arena::default();
         let source = intake_meta.source_name(FrameKind::Series);
-        let frame = FrameFields::of(&source, intake_meta);
+        let frame = self.frame_fields(&source, intake_meta);
         for rule in self.rules_of(StageSignal::Metrics) {
             rule.kind.describe(frame.sender_tenant, request);
         }
@@ -151,6 +152,26 @@ impl SeriesDraft<'_> {
             return Effect::Matched;
         }
         if before == *self.labels { Effect::Matched } else { Effect::Changed }
+    }
+
+    /// Applies a stage that never drops a series to its labels.
+    pub(crate) fn edit_with(&mut self, stage: &dyn LabelStage) -> Effect {
+        let mut editor = LabelEditor::new(Form::Series);
+        for (key, value) in self.labels.iter().filter(|(key, _)| stage.concerns(key)) {
+            editor.push(Layer::Source, key.to_owned().into(), value.to_owned().into(), None);
+        }
+        stage.edit(&mut editor);
+        if editor.changed().next().is_none() {
+            return Effect::Matched;
+        }
+        self.edit_labels(|labels, _| {
+            for old_key in editor.changed().filter_map(|label| label.old_key.as_deref()) {
+                labels.remove(old_key);
+            }
+            for label in editor.changed().filter(|label| !label.is_removed) {
+                labels.set(&label.key, &label.value);
+            }
+        })
     }
 
     /// Edits each exemplar, and returns whether one has changed. One that cannot be read is removed.

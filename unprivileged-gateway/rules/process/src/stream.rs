@@ -19,6 +19,7 @@ use logs::record::{Fields, Record, stored};
 use logs::time::timeline::Timeline;
 use model::envelope::FrameKind;
 use std::borrow::Cow;
+use std::sync::Arc;
 
 /// The name of the metadata that numbers the parts of a record, from 1.
 pub const PART: &str = "record_part";
@@ -52,6 +53,10 @@ struct Output {
     /// The continued record of each output stream, if it has one.
     continued: [Option<Box<Continued>>; 3],
     tally: Tally,
+    /// The mark of the pipeline that was last used.
+    mark: Arc<[u32]>,
+    /// The mark of an earlier pipeline, and the number of bytes at the start of `stored` that have passed that one.
+    earlier_mark: (Arc<[u32]>, usize),
     /// This is `Some` only in a [`RecordStream::traced`] stream.
     trace: Option<Vec<Traced>>,
 }
@@ -96,6 +101,8 @@ pub struct Batch {
     pub end: u64,
     pub records: u32,
     pub tally: Tally,
+    /// The mark of the pipeline that its first record has passed; see [`crate::StagePipeline::with_mark`].
+    pub mark: Arc<[u32]>,
     stored: Vec<u8>,
     is_parsed: bool,
 }
@@ -196,7 +203,10 @@ impl RecordStream {
         output.records -= records;
         // The flag stays set for the records after the boundary, if there are any.
         output.is_parsed &= output.records > 0;
-        Some(Batch { end, records, tally: output.tally.take(), stored, is_parsed })
+        let (earlier_mark, earlier_len) = &mut output.earlier_mark;
+        let mark = if *earlier_len > 0 { earlier_mark.clone() } else { output.mark.clone() };
+        *earlier_len = earlier_len.saturating_sub(stored_len);
+        Some(Batch { end, records, tally: output.tally.take(), mark, stored, is_parsed })
     }
 }
 
@@ -216,6 +226,11 @@ struct Sink<'s, 'r> {
 
 impl<'s, 'r> Sink<'s, 'r> {
     fn new(output: &'s mut Output, rules: &'s FileRules<'r>) -> Sink<'s, 'r> {
+        if output.mark != *rules.mark() {
+            let previous = std::mem::replace(&mut output.mark, rules.mark().clone());
+            let oldest = if output.earlier_mark.1 > 0 { output.earlier_mark.0.clone() } else { previous };
+            output.earlier_mark = (oldest, output.stored.len());
+        }
         Sink { output, has_parser: rules.has_parser(), rules }
     }
 

@@ -2,6 +2,7 @@
 
 use crate::unit::{self, FreeText, SizeText};
 use crate::{Conditions, Parse, Relabel, StageMetric, StageSum};
+use model::signal::Signal;
 use process::{Action, Hasher, Level, Pairs, QuotaSettings, Replacement, Secret, StageSignal};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -23,8 +24,8 @@ pub(crate) const KEY_FILE: &str = "key_file";
 pub struct Stage {
     /// A unique name for the stage. It appears in errors, and in the `rule` label of the records that the stage drops.
     pub name: String,
-    /// The signal that this stage applies to.
-    pub signal: Records,
+    /// The signal that this stage applies to, or a list of them.
+    pub signal: Signals,
     /// Restricts the stage to records for which every `FIELD: CONDITION` pair holds, or a condition in OTTL, or one of
     /// a list of these. If not set, the stage applies to all records of the signal.
     #[serde(default, rename = "where", skip_serializing_if = "Conditions::is_empty")]
@@ -215,8 +216,51 @@ pub enum Records {
     Metrics,
 }
 
+/// A signal, or a list of them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(untagged)]
+#[schemars(inline)]
+pub enum Signals {
+    One(Records),
+    Several(Vec<Records>),
+}
+
+impl Signals {
+    pub(crate) fn as_written(&self) -> &[Records] {
+        match self {
+            Signals::One(only) => std::slice::from_ref(only),
+            Signals::Several(all) => all,
+        }
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = Signal> {
+        self.as_written().iter().map(|records| records.signal())
+    }
+
+    pub fn contains(&self, signal: Signal) -> bool {
+        self.iter().any(|own| own == signal)
+    }
+}
+
+/// The settings of one action of a stage.
+enum ActionSettings<'a> {
+    Parse(&'a Parse),
+    Drop(&'a Conditions),
+    Redact(&'a BTreeMap<String, Redacted>),
+    Transform(&'a [Statements]),
+    Set(&'a BTreeMap<String, String>),
+    Delete(&'a [String]),
+    Rename(&'a BTreeMap<String, String>),
+    Relabel(&'a [Relabel]),
+    Sample(&'a str),
+    Quota(&'a Quota),
+    Metric(&'a StageMetric),
+    Sum(&'a StageSum),
+    Line,
+}
+
 impl Records {
-    pub fn signal(self) -> model::signal::Signal {
+    pub fn signal(self) -> Signal {
         self.stage_signal().signal()
     }
 
@@ -234,24 +278,55 @@ fn pairs(map: &BTreeMap<String, String>) -> Pairs {
 }
 
 impl Stage {
+    /// Returns the key of every action, with its settings if the stage has it.
+    fn action_settings(&self) -> [(&'static str, Option<ActionSettings<'_>>); 13] {
+        // Every field is named, so that a new one does not compile until it is handled here.
+        let Stage {
+            name: _,
+            signal: _,
+            chosen: _,
+            context: _,
+            error_mode: _,
+            flatten_data: _,
+            parse,
+            drop,
+            redact,
+            transform,
+            set,
+            delete,
+            rename,
+            relabel,
+            sample,
+            quota,
+            metric,
+            sum,
+            line,
+        } = self;
+        [
+            ("parse", parse.as_ref().map(ActionSettings::Parse)),
+            ("drop", drop.as_ref().map(ActionSettings::Drop)),
+            ("redact", redact.as_ref().map(ActionSettings::Redact)),
+            ("transform", transform.as_deref().map(ActionSettings::Transform)),
+            ("set", set.as_ref().map(ActionSettings::Set)),
+            ("delete", delete.as_deref().map(ActionSettings::Delete)),
+            ("rename", rename.as_ref().map(ActionSettings::Rename)),
+            ("relabel", relabel.as_deref().map(ActionSettings::Relabel)),
+            ("sample", sample.as_deref().map(ActionSettings::Sample)),
+            ("quota", quota.as_ref().map(ActionSettings::Quota)),
+            ("metric", metric.as_ref().map(ActionSettings::Metric)),
+            ("sum", sum.as_ref().map(ActionSettings::Sum)),
+            ("line", line.map(|_| ActionSettings::Line)),
+        ]
+    }
+
+    /// Returns the keys of all actions.
+    pub(crate) fn action_keys(&self) -> [&'static str; 13] {
+        self.action_settings().map(|(key, _)| key)
+    }
+
     /// Returns the keys of the actions that are set.
     pub(crate) fn actions(&self) -> Vec<&'static str> {
-        let given = [
-            ("parse", self.parse.is_some()),
-            ("drop", self.drop.is_some()),
-            ("redact", self.redact.is_some()),
-            ("transform", self.transform.is_some()),
-            ("set", self.set.is_some()),
-            ("delete", self.delete.is_some()),
-            ("rename", self.rename.is_some()),
-            ("relabel", self.relabel.is_some()),
-            ("sample", self.sample.is_some()),
-            ("quota", self.quota.is_some()),
-            ("metric", self.metric.is_some()),
-            ("sum", self.sum.is_some()),
-            ("line", self.line.is_some()),
-        ];
-        given.into_iter().filter(|(_, given)| *given).map(|(key, _)| key).collect()
+        self.action_settings().into_iter().filter(|(_, settings)| settings.is_some()).map(|(key, _)| key).collect()
     }
 
     /// Returns the file that contains the key for `with: hash`.
@@ -310,55 +385,96 @@ impl Stage {
         share(self.sample.as_ref()?)
     }
 
-    pub(crate) fn is_hashed(&self) -> bool {
+    pub fn is_hashed(&self) -> bool {
         self.redact_setting(WITH) == Some(HASH)
     }
 
-    /// Converts the stage for `process`, or returns `None` for `line`, which the store applies. `hasher` is used by
-    /// `with: hash`.
-    pub fn compiled(&self, hasher: Hasher) -> Option<process::Stage> {
-        let action = if let Some(parse) = &self.parse {
-            Action::Parse(Box::new(parse.of_stage()))
-        } else if let Some(tests) = &self.drop {
-            Action::Drop(tests.selector("drop"))
-        } else if let Some(redact) = &self.redact {
-            let with = match self.redact_setting(WITH) {
-                Some(HASH) => Replacement::Hash(hasher),
-                with => Replacement::Text(with.unwrap_or(DEFAULT_REPLACEMENT).to_owned()),
-            };
-            let secret = |redacted: &Redacted| match redacted.clone() {
-                Redacted::Text(expression) => Secret::Expression(expression),
-                Redacted::Detectors(names) => Secret::Detected(names),
-            };
-            let fields = redact.iter().filter(|(name, _)| ![WITH, KEY_FILE].contains(&name.as_str()));
-            Action::Redact(fields.map(|(name, redacted)| (name.clone(), secret(redacted))).collect(), with)
-        } else if let Some(items) = &self.transform {
-            Action::Transform(self.groups(items))
-        } else if let Some(values) = &self.set {
-            Action::Set(pairs(values))
-        } else if let Some(names) = &self.delete {
-            Action::Delete(names.clone())
-        } else if let Some(names) = &self.rename {
-            Action::Rename(pairs(names))
-        } else if let Some(rules) = &self.relabel {
-            Action::Relabel(rules.iter().map(Relabel::rule).collect())
-        } else if let Some(Quota { per, rate, burst, above }) = self.quota.clone() {
-            let burst_bytes = burst.unwrap_or(rate.saturating_mul(10));
-            let refuses = above == AboveQuota::Refuse;
-            Action::Quota(QuotaSettings { per, bytes_per_s: rate, burst_bytes, refuses })
-        } else if let Some(metric) = &self.metric {
-            Action::Metric(metric.of_stage())
-        } else if let Some(sum) = &self.sum {
-            Action::Sum(sum.of_stage())
-        } else {
-            Action::Sample(share(self.sample.as_ref()?).unwrap_or(f64::NAN))
-        };
-        Some(process::Stage {
+    /// Converts the stage for `process`, once for each of its signals. The result is empty for `line`, which the store
+    /// applies. `hasher` is used by `with: hash`.
+    pub fn compiled(&self, hasher: Hasher) -> Vec<process::Stage> {
+        let Some(action) = self.action(hasher) else { return Vec::new() };
+        let stage = |records: &Records| process::Stage {
             selector: self.chosen.selector("where"),
             context: self.context.map(Level::from),
             error_mode: error_mode(self.error_mode),
-            ..process::Stage::new(&self.name, self.signal.stage_signal(), action)
+            ..process::Stage::new(&self.name, records.stage_signal(), action.clone())
+        };
+        self.signal.as_written().iter().map(stage).collect()
+    }
+
+    fn action(&self, hasher: Hasher) -> Option<Action> {
+        Some(match self.action_settings().into_iter().find_map(|(_, settings)| settings)? {
+            ActionSettings::Parse(parse) => Action::Parse(Box::new(parse.of_stage())),
+            ActionSettings::Drop(tests) => Action::Drop(tests.selector("drop")),
+            ActionSettings::Redact(redact) => self.redaction(redact, hasher),
+            ActionSettings::Transform(items) => Action::Transform(self.groups(items)),
+            ActionSettings::Set(values) => Action::Set(pairs(values)),
+            ActionSettings::Delete(names) => Action::Delete(names.to_vec()),
+            ActionSettings::Rename(names) => Action::Rename(pairs(names)),
+            ActionSettings::Relabel(rules) => Action::Relabel(rules.iter().map(Relabel::rule).collect()),
+            ActionSettings::Sample(text) => Action::Sample(share(text).unwrap_or(f64::NAN)),
+            ActionSettings::Quota(Quota { per, rate, burst, above }) => Action::Quota(QuotaSettings {
+                per: per.clone(),
+                bytes_per_s: *rate,
+                burst_bytes: burst.unwrap_or(rate.saturating_mul(10)),
+                refuses: *above == AboveQuota::Refuse,
+            }),
+            ActionSettings::Metric(metric) => Action::Metric(metric.of_stage()),
+            ActionSettings::Sum(sum) => Action::Sum(sum.of_stage()),
+            ActionSettings::Line => return None,
         })
+    }
+
+    fn redaction(&self, redact: &BTreeMap<String, Redacted>, hasher: Hasher) -> Action {
+        let with = match self.redact_setting(WITH) {
+            Some(HASH) => Replacement::Hash(hasher),
+            with => Replacement::Text(with.unwrap_or(DEFAULT_REPLACEMENT).to_owned()),
+        };
+        let secret = |redacted: &Redacted| match redacted.clone() {
+            Redacted::Text(expression) => Secret::Expression(expression),
+            Redacted::Detectors(names) => Secret::Detected(names),
+        };
+        let fields = redact.iter().filter(|(name, _)| ![WITH, KEY_FILE].contains(&name.as_str()));
+        Action::Redact(fields.map(|(name, redacted)| (name.clone(), secret(redacted))).collect(), with)
+    }
+
+    /// Returns the fingerprint of each thing that the stage hides: an expression or a detector of `redact` with its
+    /// field, or a name of `delete`. It covers `where`, but neither the stage's name nor the replacement.
+    ///
+    /// Fingerprints are stored, so they must not change.
+    pub fn fingerprints(&self) -> Vec<u32> {
+        let mut all = Vec::new();
+        self.hiding_only(&mut |fingerprint| {
+            all.push(fingerprint);
+            false
+        });
+        all
+    }
+
+    /// Returns a stage that hides only the things whose fingerprints are wanted, unless there are none.
+    pub fn hiding_only(&self, is_wanted: &mut dyn FnMut(u32) -> bool) -> Option<Stage> {
+        let mut keeps = |thing: [&str; 3]| {
+            let text = serde_json::to_vec(&(thing, &self.chosen)).unwrap_or_default();
+            // The fingerprint 0 has a meaning of its own.
+            is_wanted((xxhash_rust::xxh3::xxh3_64(&text) as u32).max(1))
+        };
+        let mut stage = self.clone();
+        if let Some(names) = &mut stage.delete {
+            names.retain(|name| keeps(["delete", name, ""]));
+            return if names.is_empty() { None } else { Some(stage) };
+        }
+
+        let is_setting = |key: &str| [WITH, KEY_FILE].contains(&key);
+        let redact = stage.redact.as_mut()?;
+        redact.retain(|field, redacted| match redacted {
+            _ if is_setting(field) => true,
+            Redacted::Text(expression) => keeps(["expression", field, expression]),
+            Redacted::Detectors(names) => {
+                names.retain(|name| keeps(["detector", field, name]));
+                !names.is_empty()
+            }
+        });
+        if redact.keys().all(|key| is_setting(key)) { None } else { Some(stage) }
     }
 }
 

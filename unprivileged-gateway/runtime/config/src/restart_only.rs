@@ -15,6 +15,7 @@ pub fn retain_fixed(old: &Config, mut new: Config) -> (Config, Vec<&'static str>
     };
     hold("node.name", old.node.name == new.node.name);
     hold("node.max_delay", old.node.max_delay == new.node.max_delay);
+    hold("node.wait_for_clock", old.node.wait_for_clock == new.node.wait_for_clock);
     // The pattern names every field, so that a new one does not compile until it is listed.
     let Storage { path, max, commit_window, compress, shards, retain, ephemeral, reroute_backlog: _ } = &old.storage;
     hold("storage.path", *path == new.storage.path);

@@ -41,9 +41,9 @@ impl Telemetry {
     }
 
     /// Adds to the counts of a rule, and logs its first failure.
-    pub fn rule_applied(&self, name: &str, added: RuleCounts, failure: Option<&str>) {
+    pub fn rule_applied(&self, name: &str, signal: Signal, added: RuleCounts, failure: Option<&str>) {
         let mut rules = self.0.rules.lock();
-        let Some(rule) = rules.iter_mut().find(|rule| rule.name == name) else { return };
+        let Some(rule) = rules.iter_mut().find(|rule| rule.name == name && rule.signal == signal) else { return };
         rule.counts.seen += added.seen;
         rule.counts.matched += added.matched;
         rule.counts.changed += added.changed;

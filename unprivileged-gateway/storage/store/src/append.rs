@@ -85,7 +85,8 @@ impl Store {
         incoming: &IncomingFrame,
         companion: &[u8],
     ) -> Result<AppendResult, Refusal> {
-        let header = model::envelope::header(incoming.kind, &incoming.intake_meta);
+        let hidden = self.hiding().mark_of_derived(incoming);
+        let header = model::envelope::header_with_hidden(incoming.kind, &incoming.intake_meta, hidden.as_deref());
         let appended = self.append_frame(
             signal_log,
             incoming,

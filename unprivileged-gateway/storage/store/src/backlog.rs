@@ -3,6 +3,7 @@
 //!
 //! Invariant: a rejected record has an outcome only when the quarantine has synced it, or an operator's rule drops it.
 
+use crate::hiding::Hiding;
 use crate::incoming::RefusalReason;
 use crate::recipient::Recipient;
 use crate::saved_state::{CANNOT_READ, READ_RETRY_DELAY};
@@ -25,6 +26,7 @@ const CHECK_SPACE_EVERY: Duration = Duration::from_secs(1);
 pub struct Backlog {
     ledger: Arc<Ledger>,
     unset_clock: Arc<UnsetClock>,
+    hiding: Arc<Hiding>,
     /// The frame that was last found to wait for the clock.
     waiting_frame: Arc<AtomicU64>,
     quarantine: QuarantineLog,
@@ -40,21 +42,33 @@ impl Backlog {
         stop: CancellationToken,
     ) -> Backlog {
         let (unset_clock, quarantine) = (store.unset_clock().clone(), store.quarantine().clone());
-        Backlog { ledger, unset_clock, waiting_frame: Arc::new(u64::MAX.into()), quarantine, on_quarantine_full, stop }
+        Backlog {
+            ledger,
+            unset_clock,
+            hiding: store.hiding().clone(),
+            waiting_frame: Arc::new(u64::MAX.into()),
+            quarantine,
+            on_quarantine_full,
+            stop,
+        }
     }
 
-    /// Reads about `bytes`, with the true times. Returns `None` after a failure, which it reports itself, and while the
-    /// next frame waits for the clock. The caller then retries after [`READ_RETRY_DELAY`].
+    /// Reads about `bytes`, with the true times and without what the stages hide. Returns `None` after a failure, which
+    /// it reports itself, and while the next frame waits for the clock. The caller then retries after
+    /// [`READ_RETRY_DELAY`].
     pub fn read(&self, reader: &mut Reader, bytes: usize) -> Option<ReadBatch> {
         if self.unset_clock.is_waiting() && reader.position() == self.waiting_frame.load(Relaxed) {
             return None;
         }
         match reader.read(bytes) {
             Ok(mut batch) => {
-                if !self.unset_clock.correct_or_stop(&mut batch, reader) {
+                let waits = self.unset_clock.correct_or_stop(&mut batch, reader);
+                if waits {
+                    self.waiting_frame.store(reader.position(), Relaxed);
+                }
+                if !self.hide_or_stop(&mut batch, reader) && !waits {
                     return Some(batch);
                 }
-                self.waiting_frame.store(reader.position(), Relaxed);
                 (!batch.frames.is_empty() || !batch.skipped.is_empty()).then_some(batch)
             }
             Err(error) => {
@@ -62,6 +76,19 @@ impl Backlog {
                 None
             }
         }
+    }
+
+    /// If a frame cannot pass the stages, the batch ends before it, the reader returns to it, and the result is true.
+    fn hide_or_stop(&self, batch: &mut ReadBatch, reader: &mut Reader) -> bool {
+        for (at, frame) in batch.frames.iter_mut().enumerate() {
+            if let Err(why) = self.hiding.hide(self.ledger.signal, frame) {
+                self.ledger.failed(format!("{why}; shorten the stage's `with`"), READ_RETRY_DELAY);
+                reader.return_to(frame);
+                batch.frames.truncate(at);
+                return true;
+            }
+        }
+        false
     }
 
     pub fn report_gap(&self, gap: &Skipped) {

@@ -147,9 +147,12 @@ impl<'a> Outgoing<'a> {
     }
 
     pub fn next_item(&mut self) -> Result<HandOverItem, ReadError> {
-        Ok(match (self.reader.next_item()?, &self.rules) {
-            (HandOverItem::Frame { frame, done }, Some(rules)) => {
-                HandOverItem::Frame { frame: rules.prepare(frame), done }
+        Ok(match (self.reader.next_item()?, self.signal()) {
+            (HandOverItem::Frame { mut frame, done }, Some(signal)) => {
+                if let Some(rules) = &self.rules {
+                    frame = rules.prepare(frame);
+                }
+                HandOverItem::Frame { frame: self.store.hiding().for_member(signal, frame), done }
             }
             (item, _) => item,
         })

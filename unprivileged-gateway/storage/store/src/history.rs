@@ -8,6 +8,7 @@
 //! not search the segments that it has handed over, so no record counts twice.
 
 use crate::handed_rules::HandedRules;
+use crate::hiding::Hiding;
 use crate::incoming::{Refusal, RefusalReason, unavailable};
 use crate::release::is_copy;
 use crate::{Releases, Role, SignalLog, Store, view_id};
@@ -51,6 +52,7 @@ pub struct History {
     /// The position of each destination before the backlog was handed over.
     cursors: Vec<(DestinationId, u64)>,
     rules: Arc<HandedRules>,
+    hiding: Arc<Hiding>,
     /// The segments that the successor does not have yet, oldest first.
     remaining: Vec<SegmentInfo>,
     /// The oldest segment that the successor has synced.
@@ -76,6 +78,7 @@ impl History {
             shard: shard.shard,
             cursors: destinations.map(|destination| (destination.id, destination.cursor.seq)).collect(),
             rules: Arc::new(HandedRules::of(releases, shard)),
+            hiding: releases.store().hiding().clone(),
             end_seq: remaining.last().map_or(0, |segment| segment.seqs.end),
             remaining,
             taken: None,
@@ -95,6 +98,7 @@ impl History {
         let view = destination();
         let rules = self.rules.clone();
         let clock = self.clock.clone();
+        let (signal, hiding) = (self.signal, self.hiding.clone());
 
         let frames = self.log.read_segment(segment, segment.offsets.clone())?;
         Ok(frames.filter_map(move |read| {
@@ -112,7 +116,7 @@ impl History {
                 return None;
             }
             let done_bits = u64::from(is_old);
-            Some(Ok((rules.prepare(frame), done_bits)))
+            Some(Ok((hiding.for_member(signal, rules.prepare(frame)), done_bits)))
         }))
     }
 

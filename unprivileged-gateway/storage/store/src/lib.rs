@@ -23,6 +23,7 @@
 //!   from them.
 
 mod append;
+pub mod backlog;
 pub mod budget;
 mod clock_file;
 mod commit;
@@ -34,12 +35,14 @@ pub mod destination_config;
 pub mod enrich;
 pub mod hand_over;
 mod handed_rules;
+pub mod hiding;
 pub mod history;
 mod incoming;
 mod indexer;
 pub mod intake;
 mod intake_pace;
 mod ledger;
+mod marks;
 pub mod name_label;
 mod needed;
 pub mod offers;
@@ -47,6 +50,7 @@ pub mod operations;
 pub mod private_file;
 pub mod process;
 pub mod profiles;
+mod purge;
 pub mod quarantine;
 mod read_pause;
 pub mod reader;
@@ -153,6 +157,7 @@ struct Inner {
     telemetry: Telemetry,
     clock_file: Mutex<clock_file::ClockFile>,
     unset_clock: Arc<unset_clock::UnsetClock>,
+    hiding: Arc<hiding::Hiding>,
     measured_backlogs: Mutex<needed::MeasuredBacklogs>,
     commits: CommitSettings,
     /// The size of the newest frames that each WAL keeps in memory for its readers.
@@ -210,6 +215,7 @@ impl Store {
         let store = Store(Arc::new(Inner {
             space,
             unset_clock: Arc::new(unset_clock),
+            hiding: Arc::new(hiding::Hiding::open(directory.path(), config, telemetry.clock().clone())),
             logs: Signal::ALL.map(|signal| (signal, OnceLock::new())).into(),
             intake_shards,
             quarantine: quarantine.map_err(io)?,
@@ -316,6 +322,10 @@ impl Store {
     /// Whether the WAL of a signal has reached its first warning level, which retained records alone never cause.
     pub fn is_filling(&self, signal: Signal) -> bool {
         self.space().pressure(signal.name()).fraction >= telemetry::THRESHOLDS[0]
+    }
+
+    pub fn hiding(&self) -> &Arc<hiding::Hiding> {
+        &self.0.hiding
     }
 
     pub fn quarantine(&self) -> &QuarantineLog {

@@ -15,8 +15,8 @@
 //!
 //! Limitation: only spans are moved. Backends reject logs and samples that arrive long after newer ones.
 
+use crate::backlog::exclusion;
 use crate::reader::BATCH_BYTES;
-use crate::reader::backlog::exclusion;
 use crate::reader::file_lines::{self, OTLP_LINE_BYTES};
 use crate::reader::progress::{Generation, ProgressFiles};
 use crate::reader::whole::WholeRecords;

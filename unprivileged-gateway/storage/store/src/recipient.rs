@@ -2,6 +2,7 @@
 //!
 //! Invariant: a copy is never compressed, so its mark is read without decoding the frame.
 
+use crate::marks::Marks;
 use bytes::Bytes;
 use config::Config;
 use model::envelope::{self, IntakeMetadata};
@@ -46,6 +47,8 @@ pub struct Recipient {
     id: DestinationId,
     /// The name before a rename.
     pub(crate) was: Option<DestinationId>,
+    /// It makes a destination restart when the stages hide something else, so that it encodes its requests again.
+    hidden: Marks,
 }
 
 impl Recipient {
@@ -53,11 +56,15 @@ impl Recipient {
         let was = config.send.find(id.as_str()).and_then(|to| to.common().was.as_ref());
         let was = was.map(|was| DestinationId::new(id.kind(), was));
         // If another destination now has the previous name, the copies under that name belong to it.
-        Recipient { id: id.clone(), was: was.filter(|was| config.send.find(was.as_str()).is_none()) }
+        Recipient {
+            id: id.clone(),
+            was: was.filter(|was| config.send.find(was.as_str()).is_none()),
+            hidden: Marks::new(config),
+        }
     }
 
     pub(crate) fn named(id: &DestinationId) -> Recipient {
-        Recipient { id: id.clone(), was: None }
+        Recipient { id: id.clone(), was: None, hidden: Marks::default() }
     }
 
     pub fn id(&self) -> &DestinationId {

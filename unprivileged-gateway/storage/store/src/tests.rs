@@ -1,7 +1,7 @@
 //! Tests of the rules that concern a whole store. The store has a simulated disk, and commits only when it is told to.
 
+use crate::backlog::Backlog;
 use crate::incoming::{IncomingFrame, RefusalReason};
-use crate::reader::backlog::Backlog;
 use crate::reader::router::Router;
 use crate::reader::stall::StallWatch;
 use crate::{Counts, CursorStep, Ledger, Outcome, QuarantineItem, SignalLog, Storage, SubmitResult};

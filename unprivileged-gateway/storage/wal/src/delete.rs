@@ -13,13 +13,31 @@
 //! A *tombstone* is the record of a destination's removal. An *evictable* destination, such as the local view, may lose
 //! its backlog. The frames from `pinned_seq` on are *pinned*. A segment's `upper` is the number after its last frame.
 
-use crate::commit::RESERVE;
-use crate::log::{Committer, Inner, Registry};
+use crate::commit::{AbortOnPanic, CommitFailed, RESERVE};
+use crate::log::{Committer, Inner, Log, Registry};
 use crate::segment::{self, Segment};
 use crate::space::Level;
 use crate::state::RegisteredDestination;
 use std::io;
 use std::sync::atomic::Ordering::*;
+
+impl Log {
+    /// Deletes every segment that no destination needs, as if space were short. That includes the active one.
+    pub fn purge(&self, now: u64) -> Result<(), CommitFailed> {
+        let _guard = AbortOnPanic;
+        let mut committer = self.0.committer.lock();
+        self.0.check_writable(&committer)?;
+        // Two snapshots must follow a deleted segment.
+        let roll = true;
+        for _ in 0..2 {
+            self.0.write_group(&mut committer, now, roll).map(drop)?;
+        }
+        committer.is_purging = true;
+        self.0.delete(&mut committer, now);
+        committer.is_purging = false;
+        Ok(())
+    }
+}
 
 impl Inner {
     /// Deletes the segments that are no longer needed, and returns whether there were any.
@@ -76,7 +94,7 @@ impl Inner {
     /// Returns the oldest segment if two later snapshots are synced and every registered destination's *synced* cursor
     /// has passed it.
     fn deletable(&self, committer: &Committer, now: u64) -> Option<u64> {
-        let is_under_pressure = self.is_under_pressure();
+        let is_under_pressure = self.is_under_pressure() || committer.is_purging;
         let registry = self.registry.lock();
         let visible = self.visible.lock();
 

@@ -187,6 +187,8 @@ pub(crate) struct Committer {
     pub(crate) frozen: bool,
     /// Whether removing a delivered segment failed, in which case rolling would free nothing.
     pub(crate) delete_failed: bool,
+    /// Whether [`Log::purge`] is running.
+    pub(crate) is_purging: bool,
     /// Whether the reserve was released because the disk is full.
     pub(crate) reserve_used: bool,
     pub(crate) reserve_bytes: u64,

@@ -98,6 +98,7 @@ fn empty(disk: Arc<dyn Disk>, options: LogOptions, now: u64) -> Inner {
             write_error: None,
             frozen: false,
             delete_failed: false,
+            is_purging: false,
             reserve_used: false,
             reserve_bytes: options.space.reserve_bytes(&options.name),
             state_records: Vec::new(),

@@ -33,6 +33,8 @@ pub enum ReplayError {
     OpenWal(std::io::Error),
     #[error("cannot read the WAL: {0}")]
     ReadWal(ReadError),
+    #[error("{0}")]
+    Hiding(String),
 }
 
 /// A range of receive times, in Unix nanoseconds.
@@ -93,7 +95,10 @@ pub async fn replay(
 
         // A foreign frame is a copy that is addressed to another destination.
         frames.retain(|frame| range.contains(frame.appended_at) && !recipient.is_foreign(frame));
-        let frames: Vec<_> = frames.into_iter().map(|frame| store.unset_clock().corrected(frame)).collect();
+        let mut frames: Vec<_> = frames.into_iter().map(|frame| store.unset_clock().corrected(frame)).collect();
+        for frame in &mut frames {
+            store.hiding().hide(signal, frame).map_err(ReplayError::Hiding)?;
+        }
         let ReplayCounts { taken, refused, why, closed } = to.batch(&frames, TIMEOUT).await;
         row.sent += taken;
         row.refused += refused;

@@ -13,7 +13,7 @@ use crate::response::Response;
 use retry::Meaning;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
-use store::reader::unless_stopped;
+use store::backlog::unless_stopped;
 
 /// The fill level of the WAL from which a tenant that fills it is refused, before all are.
 const REFUSED_FROM: f64 = 0.75;

@@ -10,7 +10,7 @@ use metrics::remote_write::Part;
 use retry::Ticket;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
-use store::reader::unless_stopped;
+use store::backlog::unless_stopped;
 use telemetry::{Request, now_ns};
 
 /// The maximum number of concurrent requests with metric metadata.

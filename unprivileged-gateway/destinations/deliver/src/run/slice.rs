@@ -20,7 +20,7 @@ use process::route::{Recipients, Target};
 use std::rc::Rc;
 use std::sync::Arc;
 use store::Outcome;
-use store::reader::backlog::exclusion;
+use store::backlog::exclusion;
 use store::reader::file_lines::Chunk;
 use store::reader::progress::Generation;
 use store::reader::repeats::{Merged, Repeats, Window};

@@ -800,6 +800,8 @@ export interface RuleEffect {
 export interface FlowEffect {
   after: UsageFigures;
   before: UsageFigures;
+  /** Like `messages` and `other_records`, for the records that would still be sent, but with another message. */
+  changed_messages: TakenMessage[];
   destination: string;
   error_examples: string[];
   examples: ChangedRecord[];
@@ -812,6 +814,7 @@ export interface FlowEffect {
   messages: TakenMessage[];
   /** The spans that would still be sent, but without their parents. */
   orphaned_spans: number;
+  other_changed_records: number;
   /** The records that would no longer be sent, and whose messages are not listed. */
   other_records: number;
   signal: string;
@@ -1462,6 +1465,21 @@ export interface ProblemList2 {
   omitted: number;
   /** The problems, most urgent first. */
   problems: Problem[];
+}
+export interface NodePurge {
+  /** Why the node has not answered, or could not delete the records. */
+  error: string | null;
+  name: string;
+  purged: PurgedRecords;
+}
+/** The delivered records of one signal on one node. */
+export interface PurgedRecords {
+  bytes: number;
+  /** The records that stay, because they or later ones of their segment are still needed. */
+  kept_records: number;
+  /** The destinations that need them. */
+  needed_by: string[];
+  records: number;
 }
 export interface OwnersResponse {
   matches: TargetOwner[];
@@ -2302,6 +2320,12 @@ export interface SetAsideRecords {
 export interface SetAsideResponse {
   destination: string;
   set_aside: SetAsideRecords[];
+}
+export interface SignalPurgeResponse {
+  /** Whether the records were deleted, and not only counted. */
+  is_confirmed: boolean;
+  nodes: NodePurge[];
+  signal: SignalName;
 }
 export interface Span {
   attributes: { [k: string]: unknown };

@@ -31,8 +31,7 @@ const MESSAGE_COLUMNS: Column<TakenMessage>[] = [
 function messages(title: string, rows: TakenMessage[], otherRecords: number): Child {
   return [
     rows.length > 0 && [h('p.gap', h('b', title)), h('div.tw', table('Messages', MESSAGE_COLUMNS, rows))],
-    otherRecords > 0 &&
-      h('p.dim.gap', `The change also takes ${format.counted(otherRecords, 'record')} with other messages.`),
+    otherRecords > 0 && h('p.dim.gap', `So are ${format.counted(otherRecords, 'record')} with other messages.`),
   ];
 }
 
@@ -54,6 +53,7 @@ function examples(flow: FlowEffect): Child {
           flow.error_examples.map((example) => h('div', text(example))),
         ),
       ),
+    messages(`Changed for ${format.shown(flow.destination)}`, flow.changed_messages, flow.other_changed_records),
     messages(`No longer sent to ${format.shown(flow.destination)}`, flow.messages, flow.other_records),
     flow.examples.length > 0 && [
       h('p.gap', h('b', 'Examples')),

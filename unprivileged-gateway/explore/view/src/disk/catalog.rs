@@ -227,8 +227,7 @@ impl Catalog {
     /// Makes the filters that are missing, and removes the indexes of deleted segments. `now` is in Unix nanoseconds.
     pub(super) fn update(&self, storage: &Storage, now: u64, turn: &mut Turn<'_>) -> Result<(), Stopped> {
         let logs: Vec<_> = storage.logs.iter().map(|(_, log)| (log, log.segments())).collect();
-        let names = logs.iter().flat_map(|(log, segments)| segments.iter().map(|segment| file_name(log, segment)));
-        self.keep_only(storage, &names.collect());
+        self.remove_unused(storage);
 
         let mut maker = Maker::new(storage);
         for (log, segments) in &logs {
@@ -300,7 +299,12 @@ impl Catalog {
         self.insert(file_name(log, segment), Maker::new(storage).save(log, segment, writer, read_from));
     }
 
-    fn keep_only(&self, storage: &Storage, names: &BTreeSet<String>) {
+    /// Removes the indexes of deleted segments.
+    pub(super) fn remove_unused(&self, storage: &Storage) {
+        let mut names = BTreeSet::new();
+        for (_, log) in &storage.logs {
+            names.extend(log.segments().iter().map(|segment| file_name(log, segment)));
+        }
         self.entries.lock().retain(|name, _| names.contains(name));
         self.texts_wanted_at.lock().retain(|name, _| names.contains(name));
 

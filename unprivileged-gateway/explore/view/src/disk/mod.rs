@@ -90,6 +90,16 @@ impl Searcher {
         self.run(move |turn| catalog.update(&storage, telemetry::now_ns(), turn)).await
     }
 
+    /// Only removes the indexes of deleted segments.
+    pub async fn remove_unused_indexes(&self, storage: Storage) -> Result<(), Stopped> {
+        let catalog = self.catalog.clone();
+        self.run(move |_| {
+            catalog.remove_unused(&storage);
+            Ok(())
+        })
+        .await
+    }
+
     /// Like [`Searcher::update_index`], as if every segment had been searched for a text long ago.
     #[cfg(test)]
     pub(crate) async fn index_texts(&self, storage: Storage) -> Result<(), Stopped> {

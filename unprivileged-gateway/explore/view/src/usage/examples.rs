@@ -28,6 +28,8 @@ impl Example {
 /// A record that a destination gets.
 pub(super) struct Sent {
     pub(super) example: Example,
+    /// It stays the same when a stage changes the record.
+    pub(super) identity: u64,
     pub(super) is_error: bool,
 }
 
@@ -66,12 +68,26 @@ impl Examples {
 
     /// Takes examples from the records of one frame before and after the change.
     pub(super) fn add(&mut self, before: &[Sent], after: &[Sent]) {
-        let gone = only_in(before, after);
-        let new = only_in(after, before);
+        let mut gone = only_in(before, after);
+        let mut new = only_in(after, before);
         let example = |sent: &&Sent| Some(sent.example.clone());
         if gone.len() == new.len() {
             return push_new(&mut self.changed, gone.iter().zip(&new).map(|(old, new)| [example(old), example(new)]));
         }
+
+        let mut by_identity: HashMap<u64, Vec<&Sent>> = HashMap::new();
+        for sent in new.drain(..).rev() {
+            by_identity.entry(sent.identity).or_default().push(sent);
+        }
+        let mut pairs = Vec::new();
+        gone.retain(|old| {
+            let Some(new) = by_identity.get_mut(&old.identity).and_then(Vec::pop) else { return true };
+            pairs.push((*old, new));
+            false
+        });
+        new.extend(by_identity.into_values().flatten());
+
+        push_new(&mut self.changed, pairs.iter().map(|(old, new)| [example(old), example(new)]).take(1));
         push_new(&mut self.changed, gone.iter().map(|old| [example(old), None]).take(EXAMPLES_MAX));
         push_new(&mut self.changed, new.iter().map(|new| [None, example(new)]).take(EXAMPLES_MAX));
         push_new(&mut self.errors, gone.iter().filter(|sent| sent.is_error).filter_map(example));

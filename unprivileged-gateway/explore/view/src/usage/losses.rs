@@ -1,7 +1,7 @@
 //! What a change takes from one destination: the different messages, and the parents of the spans that remain.
 
 use serde::{Deserialize, Serialize};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// The maximum size of the messages, and the estimated size of one without its text.
@@ -9,7 +9,7 @@ const MESSAGES_BYTES_MAX: usize = 512 << 10;
 const MESSAGE_BYTES: usize = 64;
 const SPANS_MAX: usize = 50_000;
 
-/// The messages or the names of which a destination gets fewer records.
+/// The messages or the names of which a destination gets fewer records, or changed ones.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Messages {
     /// The records before the change less those after it.
@@ -17,24 +17,54 @@ pub(super) struct Messages {
     /// The taken records whose messages did not fit.
     pub(super) unlisted: u64,
     bytes: usize,
-    /// The same for the current frame, in which most messages cancel out.
+    /// The keys of the current frame, in which most messages cancel out, each with its number.
     #[serde(skip)]
-    pending: HashMap<String, i64>,
+    keys: HashMap<String, usize>,
+    /// For the identity of a record, the number of its key and the hash of its text, the records before the change less
+    /// those after it.
+    #[serde(skip)]
+    pending: BTreeMap<(u64, usize, u64), i64>,
 }
 
 impl Messages {
-    /// The records of the first side are sent now, and those of the second with the change.
-    pub(super) fn add(&mut self, key: &str, side: usize, records: u64) {
-        let records = if side == 0 { records as i64 } else { -(records as i64) };
-        match self.pending.get_mut(key) {
-            Some(sum) => *sum += records,
-            None => drop(self.pending.insert(key.to_owned(), records)),
-        }
+    /// The records of the first side are sent now, and those of the second with the change. A record whose text a stage
+    /// changes has the same `identity` on both.
+    pub(super) fn add(&mut self, key: &str, identity: u64, text: &str, side: usize, records: u64) {
+        let next = self.keys.len();
+        let number = self.keys.get(key).copied().unwrap_or_else(|| *self.keys.entry(key.to_owned()).or_insert(next));
+        *self.pending.entry((identity, number, xxh3_64(text.as_bytes()))).or_default() +=
+            if side == 0 { records as i64 } else { -(records as i64) };
     }
 
-    pub(super) fn end_frame(&mut self) {
-        for (key, records) in std::mem::take(&mut self.pending).into_iter().filter(|(_, records)| *records != 0) {
-            self.note(key, records);
+    /// Notes the records that the frame has lost, and gives `changed` those that only have another text now.
+    pub(super) fn end_frame(&mut self, changed: &mut Messages) {
+        let pending = Vec::from_iter(std::mem::take(&mut self.pending));
+        let mut sums = vec![[0; 2]; self.keys.len()];
+        for group in pending.chunk_by(|((one, ..), _), ((other, ..), _)| one == other) {
+            let gained: i64 = group.iter().map(|(_, records)| (-records).max(0)).sum();
+            let lost: i64 = group.iter().map(|(_, records)| (*records).max(0)).sum();
+            let (mut to_pair, mut to_excuse) = (gained.min(lost), gained.min(lost));
+            for &((_, number, _), records) in group {
+                let (paired, excused) = (records.clamp(0, to_pair), (-records).clamp(0, to_excuse));
+                to_pair -= paired;
+                to_excuse -= excused;
+                let [taken, rewritten] = &mut sums[number];
+                *taken += records - paired + excused;
+                *rewritten += paired;
+            }
+        }
+
+        // A stage may also have changed what identifies the records.
+        let is_none_lost = sums.iter().map(|[taken, _]| taken).sum::<i64>() == 0;
+        for (key, number) in std::mem::take(&mut self.keys) {
+            let [taken, rewritten] = sums[number];
+            let (taken, rewritten) = if is_none_lost { (0, rewritten + taken.max(0)) } else { (taken, rewritten) };
+            if rewritten > 0 {
+                changed.note(key.clone(), rewritten);
+            }
+            if taken != 0 {
+                self.note(key, taken);
+            }
         }
     }
 

@@ -22,6 +22,7 @@ use store::Releases;
 use store::reader::whole::{WholeFrame, WholeRecords};
 use store::release::{PastRules, is_copy};
 use wal::{DestinationId, Frame, Log};
+
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 const ERROR_LEVELS: [&str; 3] = ["error", "fatal", "critical"];
@@ -250,6 +251,7 @@ impl Pass {
             each_sent(&part, &outlet.relabel, &mut |record, relabelled| {
                 let arena = Arena::default();
                 let Facts { namespace, service, level, text, is_error } = names.read(record, *signal, &arena);
+                let identity = identity(record, &level, &arena);
                 let cut = |text: &str, max| head(text, max).to_owned();
                 let [namespace, service, level] = [namespace, service, level].map(|it| cut(&it, NAME_BYTES_MAX));
                 let mut attributes = Vec::new();
@@ -258,7 +260,7 @@ impl Pass {
                     attributes.extend((attributes.len() < ATTRIBUTES_MAX).then(pair));
                 });
                 let example = Example { text: cut(&text, TEXT_BYTES_MAX), level, namespace, service, attributes };
-                sent.push(Sent { example, is_error });
+                sent.push(Sent { example, identity, is_error });
             });
         }
         sent
@@ -382,7 +384,7 @@ impl Counter {
                         write_key(key, &[namespace, service, level]);
                         key.push(SEPARATOR);
                         key.push_str(if is_line { pattern } else { head(text, NAME_BYTES_MAX) });
-                        flow.messages.add(key, *side, amount.records);
+                        flow.messages.add(key, identity(record, level, &arena), text, *side, amount.records);
                         if *signal == Signal::Traces {
                             flow.parents.add(*side, span_ids(record, &arena));
                         }
@@ -397,6 +399,12 @@ impl Counter {
         }
         total
     }
+}
+
+/// Returns a hash of what stays the same when a stage changes the text or the labels of a record.
+fn identity(record: &Stored<'_>, level: &str, arena: &Arena) -> u64 {
+    let [_, span_id, _] = span_ids(record, arena);
+    xxh3_64_with_seed(level.as_bytes(), xxh3_64_with_seed(span_id, record.time_ns()))
 }
 
 /// Returns the IDs of the trace, of the span and of its parent.

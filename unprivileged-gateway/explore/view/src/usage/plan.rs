@@ -104,10 +104,21 @@ impl Change {
         new
     }
 
+    /// Says what the stages of the change do to the records that are stored already.
+    pub(super) fn note_on_stored_records(&self) -> Option<&'static str> {
+        if self.process.iter().any(|stage| !stage.fingerprints().is_empty()) {
+            return Some(
+                "Stored records pass a new `redact` or `delete` when they are sent, and no other new stage. Searches \
+                 show them unchanged until `gateway wal purge` deletes them.",
+            );
+        }
+        (!self.process.is_empty()).then_some("The stages apply to new records. Stored ones are sent as they are.")
+    }
+
     /// Returns the destination [`STORAGE`] if the change drops records.
     pub(super) fn storage(&self) -> Option<(String, Delivery)> {
         let dropping = self.process.iter().filter(|stage| stage.drop.is_some() || stage.sample.is_some());
-        let signals: Vec<Signal> = dropping.map(|stage| stage.signal.signal()).collect();
+        let signals: Vec<Signal> = dropping.flat_map(|stage| stage.signal.iter()).collect();
         let delivery = Delivery {
             signals,
             routing: Routing::default(),
@@ -123,7 +134,7 @@ impl Change {
         let new = self.apply(old);
         let changed = old.iter().chain(&new).filter(|(id, _)| old.get(*id) != new.get(*id));
         let mut signals: BTreeSet<Signal> = changed.flat_map(|(_, delivery)| delivery.signals.clone()).collect();
-        signals.extend(self.process.iter().map(|stage| stage.signal.signal()));
+        signals.extend(self.process.iter().flat_map(|stage| stage.signal.iter()));
         signals.extend(self.process.iter().any(|stage| stage.metric.is_some()).then_some(Signal::Metrics));
         signals
     }

@@ -368,7 +368,10 @@ impl Sums {
             };
             effect.warnings.extend(flow.warnings(destination, *signal));
             let (messages, other_records) = listed(&flow.messages);
+            let (changed_messages, other_changed_records) = listed(&flow.changed);
             effect.flows.push(FlowEffect {
+                changed_messages,
+                other_changed_records,
                 messages,
                 other_records,
                 orphaned_spans: flow.parents.orphans(),
@@ -389,6 +392,9 @@ impl Sums {
             let why =
                 "Only a part of the records was read, so a rare message may be missing. A shorter range is exact.";
             effect.warnings.push(why.to_owned());
+        }
+        if let OtherSide::Changed(change) = &survey.other_side {
+            effect.notes.extend(change.note_on_stored_records().map(str::to_owned));
         }
         if self.flows.is_empty() {
             effect.notes.push("No records of that time are stored; `storage.retain` keeps them.".to_owned());

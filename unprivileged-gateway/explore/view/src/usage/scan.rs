@@ -306,7 +306,7 @@ impl<'a> Scan<'a> {
                 pass.end_windows(detail, &mut flows);
             }
             for flow in flows.values_mut() {
-                flow.messages.end_frame();
+                flow.messages.end_frame(&mut flow.changed);
             }
             if frames.peek().is_some() {
                 let all =
@@ -355,8 +355,9 @@ impl<'a> Scan<'a> {
         let after = passes[1].count(new, chunk.filter(|_| !trial.has_stages), detail, flows);
         for destination in before.keys().chain(after.keys()).collect::<BTreeSet<_>>() {
             let [old_amount, new_amount] = [&before, &after].map(|it| it.get(destination).copied().unwrap_or_default());
-            let Flow { examples, messages, .. } = flows.entry(destination.clone()).or_default();
-            messages.end_frame();
+            let Flow { examples, messages, changed: changed_messages, .. } =
+                flows.entry(destination.clone()).or_default();
+            messages.end_frame(changed_messages);
             if destination == STORAGE {
                 continue;
             }

@@ -116,6 +116,8 @@ pub(super) struct Flow {
     /// A key is that of the sender, followed by the level and the message or the name.
     pub(super) messages: Messages,
     pub(super) parents: Parents,
+    /// The messages of the records that are still sent, but with another text.
+    pub(super) changed: Messages,
     /// How often the number of hashes that a row keeps was halved.
     halvings: u32,
     /// The size of what was added since the rows were last reduced.
@@ -226,6 +228,7 @@ impl Flow {
         }
         self.patterns.scale(scale);
         self.messages.scale(factor);
+        self.changed.scale(factor);
     }
 
     pub(super) fn merge(&mut self, other: Flow) {
@@ -245,6 +248,7 @@ impl Flow {
         }
         self.patterns.merge(other.patterns);
         self.messages.merge(other.messages);
+        self.changed.merge(other.changed);
         self.parents.merge(other.parents);
         self.examples.merge(other.examples);
     }
@@ -269,7 +273,7 @@ pub struct Sums {
 
 impl Sums {
     /// Fields are identified by position, so any change of a contained type needs a new version.
-    pub const VERSION: &str = "2";
+    pub const VERSION: &str = "3";
 
     pub fn merge(&mut self, mut other: Sums) {
         for (key, flow) in other.flows {

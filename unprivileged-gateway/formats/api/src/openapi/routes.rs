@@ -329,6 +329,10 @@ fn wal(api: &mut Document) {
         .destination_in_path()
         .json::<SetAsideResponse>()
         .errors(&[NO_DESTINATION, (409, "The destination is not failing on any record.")]);
+    api.route("POST /api/v1/wal/purge", "Deletes the delivered records of a signal, and their indexes.")
+        .parameters::<SignalPurgeParameters>()
+        .json::<SignalPurgeResponse>()
+        .errors(&[REPLAYING]);
     api.route("POST /api/v1/wal/forget/{kind}/{name}", "Deletes the backlog of a removed destination.")
         .parameters::<ForgetParameters>()
         .destination_in_path()

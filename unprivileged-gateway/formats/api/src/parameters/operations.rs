@@ -258,6 +258,16 @@ parameters!(
         pub to: Option<u64>,
     }
 
+    pub struct SignalPurgeParameters {
+        /// The signal whose records are deleted.
+        pub signal: String,
+        /// `node` (the default), `edges` for this node and its edges, or `cluster`.
+        pub scope: Option<Scope>,
+        /// Without `true`, the records are only counted.
+        #[parameter(is_word = true)]
+        pub confirm: bool,
+    }
+
     pub struct ForgetParameters {
         /// `node` (the default), `edges` for this node and its edges, or `cluster`.
         pub scope: Option<Scope>,

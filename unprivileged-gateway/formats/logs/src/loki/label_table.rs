@@ -51,6 +51,16 @@ impl<'a> LabelTable<'a> {
         OTLP_LABELS.into_iter().chain(JOURNAL_LABELS).find(|(_, known)| *known == label).map(|(attribute, _)| attribute)
     }
 
+    /// Returns the label that an attribute of a resource becomes, if that has another name.
+    pub fn label_of(named: &'a [(String, String)], attribute: &str) -> Option<&'a str> {
+        let label = if named.is_empty() {
+            OTLP_LABELS.into_iter().find(|(known, _)| *known == attribute)?.1
+        } else {
+            &named.iter().find(|(known, _)| known == attribute)?.1
+        };
+        Some(label).filter(|label| !label.is_empty() && *label != attribute)
+    }
+
     /// `named` holds the labels that the frame lists. `has_attribute` tests whether the resource has an attribute.
     pub fn of(named: &'a [(String, String)], has_attribute: impl FnOnce(&str) -> bool) -> LabelTable<'a> {
         if !named.is_empty() {

@@ -87,6 +87,33 @@ impl Pushed {
         record
     }
 
+    /// Builds a push in which `edit` has changed the text and the metadata of each entry. It gets the labels of the
+    /// entry's stream, and returns the new ones.
+    pub fn edited(&self, mut edit: impl FnMut(&str, &mut Record<'_>) -> Option<String>) -> Option<Vec<u8>> {
+        let mut out = Vec::new();
+        for (labels, _, entries) in self.streams() {
+            for entry in entries {
+                let mut record = self.record(entry, "");
+                let mut stream = Vec::new();
+                put_bytes(&mut stream, stream_adapter::LABELS, edit(labels, &mut record)?.as_bytes());
+
+                let mut content = Vec::new();
+                let time = last(&self.raw[entry.content.clone()], entry_adapter::TIMESTAMP);
+                put_bytes(&mut content, entry_adapter::TIMESTAMP, time);
+                put_bytes(&mut content, entry_adapter::LINE, &record.text);
+                for (name, value) in record.metadata.pairs() {
+                    let mut pair = Vec::new();
+                    put_bytes(&mut pair, label_pair_adapter::NAME, name);
+                    put_bytes(&mut pair, label_pair_adapter::VALUE, value);
+                    put_bytes(&mut content, entry_adapter::STRUCTURED_METADATA, &pair);
+                }
+                put_bytes(&mut stream, stream_adapter::ENTRIES, &content);
+                put_bytes(&mut out, push_request::STREAMS, &stream);
+            }
+        }
+        snap::raw::Encoder::new().compress_vec(&out).ok()
+    }
+
     /// Builds a push of the entries whose index `chosen` accepts, or returns `None` if there are none.
     pub fn select(&self, change: Change<'_>, chosen: impl Fn(usize) -> bool) -> Option<Push> {
         let mut out = Vec::new();

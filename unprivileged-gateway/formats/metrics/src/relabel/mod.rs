@@ -128,6 +128,14 @@ struct CompiledRule {
     allows_utf8: bool,
 }
 
+/// What a rule that reads source labels does to a set.
+pub enum Verdict<T> {
+    Keep,
+    Drop,
+    /// The name and the value of a label. An empty value removes it.
+    Write(T, T),
+}
+
 /// Buffers that are reused from rule to rule.
 #[derive(Default)]
 struct Scratch {
@@ -179,6 +187,25 @@ impl Rules {
         steps
     }
 
+    /// Returns what the rule with index `at`, which reads source labels, does to a set whose values `get` returns.
+    pub fn verdict<'v>(&self, at: usize, get: impl Fn(&str) -> &'v str) -> Verdict<String> {
+        match self.0[at].evaluate(get, &mut Scratch::default()) {
+            Verdict::Keep => Verdict::Keep,
+            Verdict::Drop => Verdict::Drop,
+            Verdict::Write(name, value) => Verdict::Write(name.to_owned(), value.to_owned()),
+        }
+    }
+
+    /// Whether the regular expression of the rule with index `at` matches the name of a label.
+    pub fn matches_name(&self, at: usize, name: &str) -> bool {
+        self.0[at].pattern.is_match(name)
+    }
+
+    /// Returns the name to which the `labelmap` with index `at` copies a label.
+    pub fn mapped(&self, at: usize, name: &str) -> Option<String> {
+        self.0[at].mapped(name)
+    }
+
     pub fn actions(&self) -> impl Iterator<Item = Action> {
         self.0.iter().map(|rule| rule.action)
     }
@@ -212,25 +239,31 @@ impl CompiledRule {
             Action::LabelDrop => labels.retain(|name| !self.pattern.is_match(name)),
             Action::LabelKeep => labels.retain(|name| self.pattern.is_match(name)),
             Action::LabelMap => self.map(labels),
-            _ => return self.evaluate(labels, scratch),
+            _ => match self.evaluate(|name| labels.get(name), scratch) {
+                Verdict::Keep => {}
+                Verdict::Drop => return false,
+                Verdict::Write(name, value) => write(labels, name, value),
+            },
         }
         true
     }
 
-    /// Applies an action that reads the source labels.
-    fn evaluate(&self, labels: &mut LabelsBuilder, scratch: &mut Scratch) -> bool {
+    /// Evaluates an action that reads the source labels, whose values `get` returns.
+    #[inline]
+    fn evaluate<'s, 'v>(&'s self, get: impl Fn(&str) -> &'v str, scratch: &'s mut Scratch) -> Verdict<&'s str> {
+        let keeping = |is_kept: bool| if is_kept { Verdict::Keep } else { Verdict::Drop };
         let Scratch { joined, name, value } = scratch;
         let (text, absent) = match self.source_labels.as_slice() {
             [] => ("", true),
             [only] => {
-                let text = labels.get(only);
+                let text = get(only);
                 (text, text.is_empty())
             }
             several => {
                 joined.clear();
                 let mut absent = true;
                 for (at, label) in several.iter().enumerate() {
-                    let text = labels.get(label);
+                    let text = get(label);
                     joined.push_str(if at > 0 { &self.separator } else { "" });
                     joined.push_str(text);
                     absent &= text.is_empty();
@@ -241,10 +274,10 @@ impl CompiledRule {
         let matches = || if absent { self.matches_absent } else { self.pattern.is_match(text) };
         let target = self.target.fixed();
         match self.action {
-            Action::Keep => return matches(),
-            Action::Drop => return !matches(),
-            Action::KeepEqual => return labels.get(target.unwrap_or_default()) == text,
-            Action::DropEqual => return labels.get(target.unwrap_or_default()) != text,
+            Action::Keep => return keeping(matches()),
+            Action::Drop => return keeping(!matches()),
+            Action::KeepEqual => return keeping(get(target.unwrap_or_default()) == text),
+            Action::DropEqual => return keeping(get(target.unwrap_or_default()) != text),
             _ => {}
         }
         name.clear();
@@ -259,30 +292,34 @@ impl CompiledRule {
             Action::Uppercase => value.extend(text.chars().map(case::upper)),
             _ => {
                 if absent && !self.matches_absent {
-                    return true;
+                    return Verdict::Keep;
                 }
-                let Some(groups) = self.pattern.groups(text, self.wants_groups) else { return true };
+                let Some(groups) = self.pattern.groups(text, self.wants_groups) else { return Verdict::Keep };
                 let filled = self.replacement.fill(&groups, value);
                 if !filled || target.is_none() && !self.target.fill(&groups, name) {
-                    return true;
+                    return Verdict::Keep;
                 }
             }
         }
         let name = target.unwrap_or(name);
         if is_legacy_label(name) || (self.allows_utf8 && !name.is_empty()) {
-            write(labels, name, value);
+            return Verdict::Write(name, value);
         }
-        true
+        Verdict::Keep
+    }
+
+    fn mapped(&self, name: &str) -> Option<String> {
+        let groups = self.pattern.groups(name, self.wants_groups)?;
+        let mut new = String::new();
+        (self.replacement.fill(&groups, &mut new) && !new.is_empty()).then_some(new)
     }
 
     fn map(&self, labels: &mut LabelsBuilder) {
         let mut copies = Vec::new();
         let mut bytes = labels.bytes();
         for (name, value) in labels.iter() {
-            let Some(groups) = self.pattern.groups(name, self.wants_groups) else { continue };
-            let mut new = String::new();
-            let filled = self.replacement.fill(&groups, &mut new) && !new.is_empty();
-            if filled && bytes + new.len() + value.len() <= SERIES_BYTES_MAX {
+            let Some(new) = self.mapped(name) else { continue };
+            if bytes + new.len() + value.len() <= SERIES_BYTES_MAX {
                 bytes += new.len() + value.len();
                 copies.push((new, value.to_owned()));
             }

@@ -36,6 +36,20 @@ pub enum WalCommand {
         #[arg(short, long, value_name = "FILE", env = "BULKHEAD_OUTPUT", hide_env_values = true)]
         output: Option<PathBuf>,
     },
+    /// Delete the delivered records of a signal; without --yes, only show what would be deleted.
+    ///
+    /// They can then no longer be searched, released or replayed. Records that a destination still needs stay.
+    Purge {
+        /// Signal whose records are deleted.
+        #[arg(value_name = "SIGNAL", value_parser = ["logs", "traces", "metrics", "profiles"])]
+        signal: String,
+        /// Also do it on the other members of the cluster, on the node agents, and on their edges.
+        #[arg(long, env = "BULKHEAD_ALL_NODES", hide_env_values = true)]
+        all_nodes: bool,
+        /// Confirm the deletion.
+        #[arg(long, env = "BULKHEAD_YES", hide_env_values = true)]
+        yes: bool,
+    },
     /// Delete the backlog of a destination that is no longer configured.
     Forget {
         /// Destination as shown by `gateway wal stats`, such as loki/logs.

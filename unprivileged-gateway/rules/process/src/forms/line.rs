@@ -22,7 +22,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub(super) const SERVICE_NAME: &str = "service.name";
 pub(super) const FILENAME: &str = "filename";
-const STREAM: &str = "stream";
+pub(crate) const STREAM: &str = "stream";
 
 #[derive(Clone, Copy)]
 pub struct LineRecord<'r> {
@@ -80,6 +80,8 @@ impl<'r> LineRecord<'r> {
                 }
                 if let Some(stream) = record.stream
                     && is_stream()
+                    // A stage may have replaced or removed it for the whole file.
+                    && self.labels.iter().all(|(key, _)| key != STREAM)
                 {
                     return Ok(Some(stream.name().as_bytes()));
                 }
@@ -259,6 +261,7 @@ impl Record for LineRecord<'_> {
 
     fn may_lack(&self, key: &[u8]) -> bool {
         self.frame.has_unknown_pod && may_be_of_file_pod(&String::from_utf8_lossy(key))
+            || self.frame.may_lack_parsed(key)
     }
 
     fn can_set(&self, field: Field) -> bool {

@@ -5,21 +5,26 @@
 
 mod line;
 mod line_changes;
+mod line_labels;
 mod otlp;
 mod otlp_fields;
+mod otlp_labels;
 mod series;
 
 pub use line::{LineRecord, service_labels};
-pub(crate) use line::{OwnPart, file_label};
+pub(crate) use line::{OwnPart, STREAM, file_label};
 pub(crate) use line_changes::LineChanges;
+pub(crate) use line_labels::{LineEdit, edit_file_labels};
 pub use otlp::{GroupContext, RecordView};
 pub(crate) use otlp::{data_number, point_attributes};
 pub(crate) use otlp_fields::rewritten;
+pub use otlp_labels::derived_labels;
+pub(crate) use otlp_labels::{OtlpEdit, SharedEdit, SharedLabels};
 pub(crate) use series::{SeriesLabels, SeriesRecord, changed_labels};
 
 use expression::{Arena, Fault, Field, Layer, Level, Name, Record, Value};
 use model::envelope::IntakeMetadata;
-use model::pod_metadata::{MissingMetadata, has_unknown_pod};
+use model::pod_metadata::{MissingMetadata, has_unknown_pod, is_built_in};
 
 /// What all records of a frame share.
 #[derive(Clone, Copy, Debug, Default)]
@@ -37,6 +42,8 @@ pub struct FrameFields<'a> {
     pub has_unknown_pod: bool,
     /// What the resources of an OTLP request may lack.
     pub missing: Option<&'a MissingMetadata>,
+    /// Whether these are stored records, of which a parser may have read fields that were not stored.
+    pub lacks_parsed_fields: bool,
 }
 
 impl<'a> FrameFields<'a> {
@@ -49,12 +56,18 @@ impl<'a> FrameFields<'a> {
             labels: &intake_meta.labels,
             has_unknown_pod: has_unknown_pod(&intake_meta.enrichment),
             missing: intake_meta.missing.as_ref(),
+            lacks_parsed_fields: false,
         }
     }
 
     /// Whether a condition may be undecided for these records.
     pub(crate) fn lacks_pod(&self) -> bool {
         self.has_unknown_pod || self.missing.is_some()
+    }
+
+    /// Whether a parser may have read a field with this key, which is gone.
+    fn may_lack_parsed(&self, key: &[u8]) -> bool {
+        self.lacks_parsed_fields && !is_built_in(&String::from_utf8_lossy(key))
     }
 
     /// Returns a field of the frame, or the unset value of any other.

@@ -308,6 +308,7 @@ impl Record for RecordView<'_> {
     fn may_lack(&self, key: &[u8]) -> bool {
         let has_pod = !self.shared.enrichment.is_empty();
         self.shared.frame.missing.is_some_and(|missing| missing.includes(&String::from_utf8_lossy(key), has_pod))
+            || self.shared.frame.may_lack_parsed(key)
     }
 
     fn can_set(&self, field: Field) -> bool {

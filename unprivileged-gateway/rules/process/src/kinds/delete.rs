@@ -9,24 +9,24 @@
 //! A copy is a field that a parser has stored under another name: if the label `user` is read from the field `email`,
 //! deleting `email` also deletes `user`.
 //!
-//! A line takes two steps. `line` cuts the fields out of its texts and removes the copies. The pipeline then removes
-//! the labels and metadata that `labels` returns with an empty value.
+//! A record takes two steps: the fields are cut out of its texts and the copies are removed, and then its labels are.
 //!
 //! A [`Place`] is where a field is written within a text. Its member is the key together with the value.
 
 use super::{Effect, StageKind};
 use crate::attributes::AttributeEdit;
 use crate::check::StageValidator;
-use crate::forms::{FrameFields, RecordView, file_label, service_labels};
+use crate::forms::{RecordView, SharedEdit, SharedLabels, file_label, service_labels};
+use crate::label_editor::{LabelEditor, LabelStage};
 use crate::lines::LineView;
 use crate::name::WrittenName;
 use crate::otlp::{AttributeRewrite, GroupPass, List};
 use crate::secrets::edits::Edits;
-use crate::secrets::otlp::{Edited, Role, ValueEditor, edit_pairs, edit_record};
+use crate::secrets::otlp::{Edited, Editing, Role, ValueEditor, edit_pairs, edit_record};
 use crate::secrets::places::{FieldName, Parsers, Place, Syntax, is_of_structured_data};
 use crate::series::SeriesView;
 use crate::tally::RuleTally;
-use crate::{Action, Pairs, StageSignal};
+use crate::{Action, StageSignal};
 use expression::{Arena, Layer, Record};
 use logs::parse::{ORIGINAL_LINE, Parser};
 use logs::record::Fields;
@@ -113,13 +113,6 @@ impl Delete {
         let names =
             written.into_iter().zip(names).map(|(exact, name)| DeletedName { exact, loose: FieldName::new(name) });
         Delete { names: names.collect(), spared: spared_keys(check), parsers }
-    }
-
-    /// The name of a metric is deleted only by its exact spelling.
-    fn deletes_series_label(&self, key: &[u8]) -> bool {
-        let is_named =
-            self.names.iter().any(|DeletedName { exact, .. }| exact.label.as_bytes() == key || exact.name.has_key(key));
-        is_named || (key != NAME.as_bytes() && self.deletes_key(key))
     }
 
     fn deletes_key(&self, key: &[u8]) -> bool {
@@ -212,7 +205,7 @@ impl Removal<'_> {
         if self.delete.deletes_key(key) {
             return match field_use {
                 FieldUse::ForStages => Some(FieldChange::Remove),
-                // The pipeline removes this field afterwards, together with the file's label of the same name.
+                // The second step removes this field, together with the file's label of the same name.
                 FieldUse::Stored => self.change_within_value(key, value),
             };
         }
@@ -328,6 +321,10 @@ impl ValueEditor for Removal<'_> {
 }
 
 impl StageKind for Delete {
+    fn as_label_stage(&self) -> Option<&dyn LabelStage> {
+        Some(self)
+    }
+
     fn can_drop(&self) -> bool {
         false
     }
@@ -337,16 +334,9 @@ impl StageKind for Delete {
     }
 
     fn otlp(&self, pass: GroupPass<'_, '_>) -> Result<bool, EditError> {
-        pass.rewrite(self)
-    }
-
-    fn labels(&self, labels: &[(String, String)], _: FrameFields<'_>) -> Pairs {
-        let deleted = labels.iter().filter(|(name, _)| self.concerns(name));
-        deleted.map(|(name, _)| (name.clone(), String::new())).collect()
-    }
-
-    fn concerns(&self, name: &str) -> bool {
-        self.deletes_key(name.as_bytes())
+        // The removal of fields finds an attribute by its key, but not by the label that Loki makes of it.
+        let labels = SharedLabels::new(self, pass.shared(), &[])?.edit_of_plain_record().shared;
+        pass.rewrite(&OtlpRemoval { delete: self, labels })
     }
 
     fn line(&self, line: &mut LineView<'_, '_>) -> Effect {
@@ -366,32 +356,51 @@ impl StageKind for Delete {
         }
         // These fields are not stored, so they do not count as a change.
         removal.edit_fields(&mut draft.matched, FieldUse::ForStages);
-        if has_changed { Effect::Changed } else { Effect::Unmatched }
+        line.edit_labels(self).max(if has_changed { Effect::Changed } else { Effect::Unmatched })
     }
 
     fn series(&self, SeriesView { series, .. }: &mut SeriesView<'_>) -> Effect {
-        let is_deleted = |key: &[u8]| self.deletes_series_label(key);
+        let is_deleted = |key: &[u8]| self.concerns(&String::from_utf8_lossy(key));
         let has_changed_exemplar = series.edit_exemplars(|exemplar| {
             edit_each(exemplar, exemplar::LABELS, |one| {
                 Ok(if is_deleted(last(one, label::NAME)) { FieldEdit::Drop } else { FieldEdit::Keep })
             })
         });
-        let effect = series.edit_labels(|labels, _| labels.retain(|name| !is_deleted(name.as_bytes())));
+        let effect = series.edit_with(self);
         if has_changed_exemplar || effect == Effect::Changed { Effect::Changed } else { Effect::Unmatched }
     }
 }
 
-impl AttributeRewrite for Delete {
+impl LabelStage for Delete {
+    /// The name of a metric is deleted only by its exact spelling.
+    fn concerns(&self, key: &str) -> bool {
+        self.names.iter().any(|name| name.exact.label == key) || key != NAME && self.deletes_key(key.as_bytes())
+    }
+
+    fn edit(&self, labels: &mut LabelEditor<'_>) -> bool {
+        // The editor has only the labels that the stage concerns.
+        labels.remove(|_, _| true);
+        true
+    }
+}
+
+/// Removes the labels of one resource, and then the fields within its attributes and records.
+struct OtlpRemoval<'r> {
+    delete: &'r Delete,
+    labels: SharedEdit,
+}
+
+impl AttributeRewrite for OtlpRemoval<'_> {
     fn list(&self, list: List, message: &[u8]) -> Edited {
-        let removal = &mut Removal { delete: self, parsers: Parsers::default(), origin: Origin::NoRecord };
-        edit_pairs(message, list.number, Some(Role::Other), removal)
+        let removal = &mut Removal { delete: self.delete, parsers: Parsers::default(), origin: Origin::NoRecord };
+        let message = Editing::new(message).then(|message| self.labels.list(list, message))?;
+        Ok(message.then(|message| edit_pairs(message, list.number, Some(Role::Other), removal))?.finish())
     }
 
     fn record(&self, view: &RecordView<'_>, _: &mut RuleTally<'_>) -> Edited {
-        let origin = Origin::Otlp(view);
-        let removal =
-            &mut Removal { delete: self, parsers: Parsers { of_source: None, of_stages: &self.parsers }, origin };
-        let has_copies = !self.parsers.is_empty();
+        let (delete, origin) = (self.delete, Origin::Otlp(view));
+        let removal = &mut Removal { delete, parsers: Parsers { of_source: None, of_stages: &delete.parsers }, origin };
+        let has_copies = !delete.parsers.is_empty();
         edit_record(view, view.content, has_copies, removal)
     }
 }

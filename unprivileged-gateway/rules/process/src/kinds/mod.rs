@@ -1,7 +1,7 @@
 //! The kinds of stage. Each file holds one kind's validation and its effect on OTLP, log file lines and series.
 //!
-//! A new kind needs a variant of [`Action`], a file here and its key in `config/src/process.rs`. [`StageKind`] has no
-//! default method for any of the three forms, so none can be forgotten.
+//! A new kind begins with its key in `config::Stage`, from which the compiler leads to every other place. [`StageKind`]
+//! has no default method for any of the three forms, so none can be forgotten.
 
 mod delete;
 mod drop;
@@ -18,12 +18,14 @@ pub(crate) mod transform;
 
 use crate::check::StageValidator;
 use crate::effect::Effect;
-use crate::forms::FrameFields;
+use crate::forms::{FrameFields, edit_file_labels};
+use crate::label_editor::LabelStage;
 use crate::lines::LineView;
 use crate::otlp::GroupPass;
 use crate::series::SeriesView;
+use crate::tally::RuleTally;
 use crate::{Action, CompileOptions, ErrorMode, Pairs};
-use expression::{Condition, Reads};
+use expression::{Condition, Reads, Record};
 use logs::parse::Parser;
 use metrics::sum::{Overflow, Registry};
 use model::edit::EditError;
@@ -74,16 +76,20 @@ pub(crate) trait StageKind: std::fmt::Debug + Send + Sync {
     fn otlp(&self, pass: GroupPass<'_, '_>) -> Result<bool, EditError>;
 
     /// Returns the changes to the labels of a file or of one of its records. An empty value removes a label.
-    fn labels(&self, _labels: &[(String, String)], _frame: FrameFields<'_>) -> Pairs {
-        Pairs::new()
+    fn labels(&self, labels: &[(String, String)], _frame: FrameFields<'_>) -> Pairs {
+        self.as_label_stage().map(|stage| edit_file_labels(stage, labels)).unwrap_or_default()
     }
 
-    /// Whether [`StageKind::labels`] may read or change the label with this name.
-    fn concerns(&self, _name: &str) -> bool {
+    fn as_label_stage(&self) -> Option<&dyn LabelStage> {
+        None
+    }
+
+    /// Whether a record that it drops for its labels must be kept, because its pod is unknown. It counts such a record.
+    fn is_drop_undecided(&self, _frame: FrameFields<'_>, _record: &dyn Record, _tally: &mut RuleTally<'_>) -> bool {
         false
     }
 
-    /// Processes one record of a file, except for what [`StageKind::labels`] does.
+    /// Processes one record of a file, after [`StageKind::labels`] has been applied to the file.
     fn line(&self, line: &mut LineView<'_, '_>) -> Effect;
 
     fn series(&self, series: &mut SeriesView<'_>) -> Effect;

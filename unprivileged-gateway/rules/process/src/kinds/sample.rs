@@ -6,7 +6,7 @@ use crate::lines::{Draft, LineView};
 use crate::otlp::GroupPass;
 use crate::series::SeriesView;
 use model::edit::{EditError, FieldEdit};
-use model::labels::LabelsBuilder;
+use model::labels::{LabelsBuilder, NAME};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// Keeps records whose hash is below this value.
@@ -44,12 +44,17 @@ pub(super) fn line_hash(draft: &Draft<'_>) -> u64 {
     xxh3_64_with_seed(&draft.record.text, draft.offset)
 }
 
+/// The series of one histogram or summary have the same hash.
 pub(super) fn series_hash(labels: &LabelsBuilder) -> u64 {
-    let text: Vec<u8> = labels
-        .iter()
-        .flat_map(|(name, value)| [name.as_bytes(), &[0xff], value.as_bytes(), &[0xff]])
-        .flatten()
-        .copied()
-        .collect();
+    let mut text = Vec::new();
+    for (name, value) in labels.iter().filter(|(name, _)| !["le", "quantile"].contains(name)) {
+        let value = if name == NAME { family_of(value) } else { value };
+        text.extend([name.as_bytes(), &[0xff], value.as_bytes(), &[0xff]].into_iter().flatten());
+    }
     xxh3_64(&text)
+}
+
+fn family_of(name: &str) -> &str {
+    let suffixes = ["_bucket", "_sum", "_count", "_gsum", "_gcount", "_created"];
+    suffixes.iter().find_map(|suffix| name.strip_suffix(suffix)).unwrap_or(name)
 }

@@ -387,7 +387,7 @@ fn labels_that_stages_set_on_a_file_apply_to_its_lines() {
     ];
     let setup = Setup { is_pods: true, stages, ..Setup::default() };
     let chosen = setup.with_rules(|rules| rules.labels_over(&owned(&[("env", "test"), ("tier", "web")])));
-    assert_eq!(chosen[..2], owned(&[("tier", "web"), ("env", "prod")]));
+    assert_eq!(chosen[..3], owned(&[("tier", "web"), ("pod", "any"), ("env", "prod")]));
     let (lines, _) = setup.lines("x\n");
     let (mut labels, metadata) = FileLabels::default().of_line(&lines[0]);
     labels.sort();

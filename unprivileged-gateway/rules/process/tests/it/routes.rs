@@ -20,6 +20,7 @@ const FRAME: FrameFields<'_> = FrameFields {
     labels: &[],
     has_unknown_pod: false,
     missing: None,
+    lacks_parsed_fields: false,
 };
 
 fn settings(selector: &[(&str, &str)], from: &[&str]) -> RouteSettings {

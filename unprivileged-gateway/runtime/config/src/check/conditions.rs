@@ -88,7 +88,7 @@ pub struct Reading {
 pub fn readings(config: &Config) -> Vec<Reading> {
     let mut readings = Vec::new();
 
-    for stage in config.process.iter().filter_map(|stage| stage.compiled(Hasher(Arc::new(|_| 0)))) {
+    for stage in config.process.iter().flat_map(|stage| stage.compiled(Hasher(Arc::new(|_| 0)))) {
         for (key, selector, context) in stage.conditions() {
             let text = selector.describe(stage.signal.signal(), context);
             readings.push(Reading { path: format!("process.{}.{key}", stage.name), text });

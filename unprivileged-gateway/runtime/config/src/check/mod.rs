@@ -12,6 +12,7 @@ mod connection;
 mod derived_stages;
 mod edge;
 mod kubernetes;
+mod label_stages;
 mod local_sources;
 mod loki_receiver;
 mod names;

@@ -18,21 +18,6 @@ const NAME_CHARS_MAX: usize = 64;
 /// Names that other tools have for the properties of a span, with ours.
 const SPAN_PROPERTIES: [(&str, &str); 4] =
     [("status.code", "status"), ("status_code", "status"), ("duration_ms", "duration"), ("span.kind", "kind")];
-const ACTIONS: [&str; 13] = [
-    "parse",
-    "drop",
-    "redact",
-    "transform",
-    "set",
-    "delete",
-    "rename",
-    "relabel",
-    "sample",
-    "quota",
-    "metric",
-    "sum",
-    "line",
-];
 /// Other common names for the text and the level of a line.
 const OTHER_NAMES: [(&str, &str); 6] = [
     ("body", "line"),
@@ -65,12 +50,13 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
                 "give each stage a unique name, because dropped records are counted by stage name",
             );
         }
+        check_signals(&path, stage, checker);
         match stage.actions()[..] {
             // A mistyped action already has a finding.
-            [] if ACTIONS.iter().any(|key| checker.is_tainted(&format!("{path}.{key}"))) => {}
+            [] if stage.action_keys().iter().any(|key| checker.is_tainted(&format!("{path}.{key}"))) => {}
             [] => {
                 let message = format!("stage `{name}` has no action");
-                checker.error(&path, message, format!("add one of {}", ACTIONS.join(", ")));
+                checker.error(&path, message, format!("add one of {}", stage.action_keys().join(", ")));
             }
             ["line"] => check_line(config, at, checker),
             [_] => {
@@ -89,7 +75,7 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
                 check_quota(config, &path, stage, checker);
                 super::derived_stages::check(config, at, stage, checker);
                 stages.extend(stage.compiled(Hasher(Arc::new(|_| 0))));
-                places.push(path);
+                places.resize(stages.len(), path);
             }
             [first, second, ..] => {
                 let message = format!("stage `{name}` has both `{first}` and `{second}`");
@@ -108,6 +94,7 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
             check_after_line(config, path, stage, checker);
         } else {
             check_widened(config, path, stage, checker);
+            super::label_stages::check(config, path, stage, checker);
         }
     }
 
@@ -117,6 +104,20 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
     {
         let subject = format!("stage `{}`: `{}`", stages[at].name, finding.key);
         conditions::report(config, checker, &places[at], &subject, finding);
+    }
+}
+
+fn check_signals(path: &str, stage: &Stage, checker: &mut Checker<'_>) {
+    let key = format!("{path}.signal");
+    let count = stage.signal.iter().count();
+    if count == 0 || BTreeSet::from_iter(stage.signal.iter()).len() < count {
+        let message = format!("stage `{}`: `signal` is empty, or names a signal twice", stage.name);
+        checker.error(&key, message, "name each of logs, traces and metrics at most once");
+    }
+    let keeps_counts = stage.actions().into_iter().find(|action| ["quota", "metric", "sum"].contains(action));
+    if let Some(action) = keeps_counts.filter(|_| count > 1) {
+        let message = format!("stage `{}`: `{action}` counts the records of one signal", stage.name);
+        checker.error(&key, message, "write a stage for each signal");
     }
 }
 
@@ -144,7 +145,7 @@ fn hides(action: &process::Action) -> bool {
 fn check_line(config: &Config, at: usize, checker: &mut Checker<'_>) {
     let Stage { name, signal, chosen, .. } = &config.process[at];
     let path = format!("process.{at}");
-    if *signal != Records::Logs {
+    if signal.as_written() != [Records::Logs] {
         checker.error(
             &format!("{path}.signal"),
             format!("stage `{name}`: `line` is only for logs"),
@@ -231,14 +232,14 @@ fn check_field_names(path: &str, stage: &Stage, selectors: &[Selector], is_parse
     let mut all: Vec<(String, &str)> =
         selectors.iter().flat_map(Selector::fields).map(|(key, name)| (key.to_owned(), name)).collect();
     all.extend(stage.redact.iter().flat_map(BTreeMap::keys).map(|name| (format!("redact.{name}"), name.as_str())));
-    for (key, field) in all.iter().filter(|_| stage.signal == Records::Traces) {
+    for (key, field) in all.iter().filter(|_| stage.signal.contains(Signal::Traces)) {
         if let Some((_, ours)) = SPAN_PROPERTIES.iter().find(|(theirs, _)| theirs == field) {
             let message =
                 format!("stage `{}` refers to an attribute named `{field}`, not to the span's own", stage.name);
             checker.warning(&format!("{path}.{key}"), message, format!("did you mean `{ours}`?"));
         }
     }
-    if stage.signal != Records::Logs {
+    if !stage.signal.contains(Signal::Logs) {
         return;
     }
     for (key, field) in all.into_iter().filter(|(key, _)| !is_parsed || key.starts_with("redact")) {

@@ -3,17 +3,20 @@
 //! In the machine's own journal these boots have ended, so they are read once. A `directory` may get the entries of
 //! other machines at any time, and in a container journald may know the running boot by another ID. The files are then
 //! examined every [`PAUSE_MIN`], and the boots in those that have changed are read again. The pause grows to
-//! [`PAUSE_MAX`] while that finds nothing, as on a Kubernetes node, where only the running boot writes.
+//! [`PAUSE_MAX`] while that finds nothing, as on a Kubernetes node, where only the running boot writes. A file that
+//! grows may also hold many boots that have ended, so a boot that stays silent is only read every [`PAUSE_MAX`].
 
 use super::access;
 use super::journalctl::Journalctl;
 use config::Journal;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
 
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// A boot is silent after this many readings in a row have found nothing.
+const SILENT_AFTER: u8 = 3;
 /// With more changed files, all boots are read, because a command line has a limited size.
 const NAMED_FILES_MAX: usize = 500;
 
@@ -24,6 +27,11 @@ pub(super) struct OtherBoots {
     files: BTreeMap<PathBuf, SystemTime>,
     pause: Duration,
     examined_at: Instant,
+    /// For each boot, the number of readings since its last entry.
+    empty_readings: BTreeMap<String, u8>,
+    /// The silent boots whose files have changed, and when such boots were last read.
+    deferred: BTreeSet<String>,
+    deferred_since: Instant,
 }
 
 impl OtherBoots {
@@ -32,7 +40,15 @@ impl OtherBoots {
         let journal = &journalctl.journal;
         let may_grow = journal.directory.is_some() || !journalctl.boots()?.iter().any(|boot| boot == own_boot);
         let watched = may_grow.then(|| journal.clone());
-        let mut boots = OtherBoots { watched, files: BTreeMap::new(), pause: PAUSE_MIN, examined_at: Instant::now() };
+        let mut boots = OtherBoots {
+            watched,
+            files: BTreeMap::new(),
+            pause: PAUSE_MIN,
+            examined_at: Instant::now(),
+            empty_readings: BTreeMap::new(),
+            deferred: BTreeSet::new(),
+            deferred_since: Instant::now(),
+        };
         boots.changed_files()?;
         Ok(boots)
     }
@@ -45,8 +61,20 @@ impl OtherBoots {
         self.examined_at.elapsed() >= self.pause
     }
 
-    /// Returns the boots in the files that have changed since the last call.
+    /// Returns the boots to read now.
     pub(super) fn changed(&mut self, journalctl: &Journalctl) -> Result<Vec<String>, String> {
+        let mut boots = self.in_changed_files(journalctl)?;
+        let is_silent = |boot: &mut String| self.empty_readings.get(boot).is_some_and(|count| *count >= SILENT_AFTER);
+        self.deferred.extend(boots.extract_if(.., is_silent));
+        if self.deferred_since.elapsed() >= PAUSE_MAX {
+            self.deferred_since = Instant::now();
+            boots.extend(std::mem::take(&mut self.deferred));
+        }
+        Ok(boots)
+    }
+
+    /// Returns the boots in the files that have changed since the last call.
+    fn in_changed_files(&mut self, journalctl: &Journalctl) -> Result<Vec<String>, String> {
         let files = self.changed_files()?;
         if files.is_empty() {
             return Ok(Vec::new());
@@ -59,10 +87,14 @@ impl OtherBoots {
     }
 
     /// Begins the next pause, after some boots were examined and some of those had unread entries.
-    pub(super) fn pause(&mut self, examined: usize, with_entries: usize) {
-        if with_entries > 0 {
+    pub(super) fn pause(&mut self, examined: &[String], with_entries: &[&String]) {
+        for boot in examined {
+            let count = self.empty_readings.entry(boot.clone()).or_default();
+            *count = if with_entries.contains(&boot) { 0 } else { count.saturating_add(1) };
+        }
+        if !with_entries.is_empty() {
             self.pause = PAUSE_MIN;
-        } else if examined > 0 {
+        } else if !examined.is_empty() {
             self.pause = PAUSE_MAX.min(self.pause * 2);
         }
         self.examined_at = Instant::now();

@@ -113,21 +113,21 @@ impl Reader {
                 let mut boots = others.changed(&self.journalctl)?;
                 boots.extend(unfinished.open.keys().chain(unfinished.failed.keys()).cloned());
                 let with_entries = self.read_to_ends(&boots, &own_boot, &mut unfinished, labels);
-                others.pause(boots.len(), with_entries);
+                others.pause(&boots, &with_entries);
             }
         }
         Ok(())
     }
 
-    /// Stores the unread entries of all `boots` but the own one, and returns the number of boots that had some. A boot
+    /// Stores the unread entries of all `boots` but the own one, and returns the boots that had some. A boot
     /// that cannot be read, as in a file that a power cut has damaged, does not delay the others.
-    fn read_to_ends(
+    fn read_to_ends<'b>(
         &self,
-        boots: &[String],
+        boots: &'b [String],
         own_boot: &str,
         unfinished: &mut Unfinished,
         labels: &mut EntryLabels,
-    ) -> usize {
+    ) -> Vec<&'b String> {
         let mut errors = BTreeMap::new();
         let mut unread = Vec::new();
         for boot in BTreeSet::from_iter(boots) {
@@ -143,10 +143,10 @@ impl Reader {
 
         // Backends may refuse a line that is much older than one that they already have.
         unread.sort();
-        let mut with_entries = 0;
+        let mut with_entries = Vec::new();
         for (_, boot) in unread {
             match self.read_to_end(boot, unfinished, labels) {
-                Ok(()) => with_entries += 1,
+                Ok(()) => with_entries.push(boot),
                 Err(why) => _ = errors.insert(boot, why),
             }
         }

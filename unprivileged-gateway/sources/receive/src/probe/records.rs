@@ -330,11 +330,13 @@ struct Content {
     body: Bytes,
     records: u32,
     tally: Tally,
+    /// What the stages have hidden in them.
+    hidden: Option<Vec<u32>>,
 }
 
 impl Default for Content {
     fn default() -> Content {
-        Content { kind: FrameKind::LogChunk, body: Bytes::new(), records: 0, tally: Tally::default() }
+        Content { kind: FrameKind::LogChunk, body: Bytes::new(), records: 0, tally: Tally::default(), hidden: None }
     }
 }
 
@@ -399,8 +401,9 @@ impl Source {
         let end = batch.end;
         let records = batch.records;
         let tally = batch.tally.clone();
+        let hidden = Some(batch.mark.to_vec());
         let (kind, body) = batch.into_frame();
-        (end, Some(Content { kind, body: body.into(), records, tally }))
+        (end, Some(Content { kind, body: body.into(), records, tally, hidden }))
     }
 
     /// Builds the frames for the bytes up to the position `end`, and updates what the probe has to keep.
@@ -450,8 +453,9 @@ impl FileRange {
 
     /// Builds the frame for the first `len` bytes.
     fn frame(&self, len: u64, context: &ChunkContext, metadata: &FileMetadata, content: Content) -> BuiltFrame {
-        let Content { kind, body, records, tally } = content;
-        let frame = IncomingFrame { kind, ..self.file.frame(context, metadata, self.offset, len, records, body) };
+        let Content { kind, body, records, tally, hidden } = content;
+        let mut frame = IncomingFrame { kind, ..self.file.frame(context, metadata, self.offset, len, records, body) };
+        frame.intake_meta.hidden = hidden;
         BuiltFrame { frame, file: self.file.clone(), offset: self.offset, len, tally }
     }
 }

@@ -4,7 +4,9 @@
 //!
 //! Limits: a connection lasts for at most [`TIMEOUT`], and a message may have [`MESSAGE_BYTES_MAX`] bytes.
 
+use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, UnixAddr};
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
+use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -39,18 +41,57 @@ pub(super) struct Call<'a> {
 /// The body of a reply, or the message of the error that the callee has returned.
 pub(super) type Reply = Result<Body, String>;
 
-pub(super) struct Bus {
-    socket: BufReader<UnixStream>,
+/// A connection on which every call ends at one deadline.
+struct Socket {
+    stream: UnixStream,
     deadline: Instant,
+}
+
+impl Socket {
+    fn connect(path: &Path) -> io::Result<Socket> {
+        let fd = socket::socket(AddressFamily::Unix, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)?;
+        let mut socket = Socket { stream: fd.into(), deadline: Instant::now() + TIMEOUT };
+        // The timeout for writes also limits the wait for a bus that accepts no connection.
+        socket.until_deadline(|stream| Ok(socket::connect(stream.as_raw_fd(), &UnixAddr::new(path)?)?))?;
+        Ok(socket)
+    }
+
+    fn until_deadline<T>(&mut self, call: impl FnOnce(&mut UnixStream) -> io::Result<T>) -> io::Result<T> {
+        let timed_out = || io::Error::new(ErrorKind::TimedOut, format!("no reply within {} s", TIMEOUT.as_secs()));
+        let left = self.deadline.saturating_duration_since(Instant::now());
+        if left.is_zero() {
+            return Err(timed_out());
+        }
+        self.stream.set_read_timeout(Some(left))?;
+        self.stream.set_write_timeout(Some(left))?;
+        call(&mut self.stream).map_err(|error| if error.kind() == ErrorKind::WouldBlock { timed_out() } else { error })
+    }
+}
+
+impl Read for Socket {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        self.until_deadline(|stream| stream.read(into))
+    }
+}
+
+impl Write for Socket {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.until_deadline(|stream| stream.write(bytes))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+pub(super) struct Bus {
+    socket: BufReader<Socket>,
     last_serial: u32,
 }
 
 impl Bus {
     pub(super) fn connect(path: &Path) -> io::Result<Bus> {
-        let socket = UnixStream::connect(path)?;
-        socket.set_write_timeout(Some(TIMEOUT))?;
-        socket.set_read_timeout(Some(TIMEOUT))?;
-        let mut bus = Bus { socket: BufReader::new(socket), deadline: Instant::now() + TIMEOUT, last_serial: 0 };
+        let mut bus = Bus { socket: BufReader::new(Socket::connect(path)?), last_serial: 0 };
 
         // No user is named, because its number may differ in a user namespace. The bus asks the kernel.
         bus.socket.get_mut().write_all(b"\0AUTH EXTERNAL\r\nDATA\r\n")?;
@@ -99,7 +140,7 @@ impl Bus {
 
     fn receive(&mut self) -> io::Result<Body> {
         let mut message = Body { bytes: vec![0; FIXED_HEADER_BYTES], at: 0, is_big_endian: false };
-        self.read_exact(&mut message.bytes)?;
+        self.socket.read_exact(&mut message.bytes)?;
         message.is_big_endian = message.bytes[0] == b'B';
         message.at = 4;
         let [body_bytes, _serial, fields_bytes] = [message.u32()?, message.u32()?, message.u32()?];
@@ -108,21 +149,8 @@ impl Bus {
             return Err(io::Error::new(ErrorKind::InvalidData, format!("a message has {len} bytes")));
         }
         message.bytes.resize(len, 0);
-        self.read_exact(&mut message.bytes[FIXED_HEADER_BYTES..])?;
+        self.socket.read_exact(&mut message.bytes[FIXED_HEADER_BYTES..])?;
         Ok(message)
-    }
-
-    fn read_exact(&mut self, into: &mut [u8]) -> io::Result<()> {
-        if self.socket.buffer().len() < into.len() {
-            let left = self.deadline.saturating_duration_since(Instant::now());
-            self.socket.get_ref().set_read_timeout(Some(left.max(Duration::from_micros(1))))?;
-        }
-        match self.socket.read_exact(into) {
-            Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                Err(io::Error::new(ErrorKind::TimedOut, format!("no reply within {} s", TIMEOUT.as_secs())))
-            }
-            result => result,
-        }
     }
 }
 

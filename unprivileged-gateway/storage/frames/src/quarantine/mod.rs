@@ -43,6 +43,9 @@ pub struct Header {
     /// The tenant that was chosen for the item. It is empty if the destination chose none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub tenant: String,
+    /// The item's [`IntakeMetadata::hidden`], which earlier versions did not write.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hidden: Option<Vec<u32>>,
 }
 
 /// Decodes the payload of a quarantine frame. Returns `None` if it is invalid or a marker.

@@ -306,7 +306,7 @@ impl Derived {
 
     fn configure_measured(&self, config: &Config) {
         let Measured { instruments, schedules, ended, signals, .. } = &mut *self.measured.lock();
-        *signals = config.process.iter().filter(|it| it.metric.is_some()).map(|it| it.signal.signal()).collect();
+        *signals = config.process.iter().filter(|it| it.metric.is_some()).flat_map(|it| it.signal.iter()).collect();
         let node = self.store.directory().node().to_string();
         let last_values = instruments.configure(config.instruments(&node), now_ns());
         ended.extend(last_values);

@@ -22,7 +22,7 @@ use crate::{AppendResult, Derived, Receipt, Releases, SignalLog, Store};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use config::DestinationKind;
-use model::envelope::IntakeMetadata;
+use model::envelope::{IntakeMetadata, header_with_hidden};
 use model::signal::Signal;
 use process::Tally;
 use std::sync::Arc;
@@ -68,6 +68,8 @@ impl Intake {
     pub fn set_stages(&self, stages: Arc<Stages>) {
         stages.announce(self.store.telemetry());
         stages.pipeline.attach(&self.derived.registry);
+        self.store.quarantine().set_hidden(stages.hiding.marks.clone());
+        self.store.hiding().set_stages(stages.clone());
         self.stages.store(stages);
     }
 
@@ -111,7 +113,7 @@ impl Intake {
         let mut processed = stages.apply(incoming)?;
         let summed = std::mem::take(&mut processed.tally.summed);
         if let Some(refusal) =
-            refusal_by_rules(&processed.tally, incoming.source, incoming.items, self.store.telemetry())
+            refusal_by_rules(&processed.tally, incoming.signal, incoming.source, incoming.items, self.store.telemetry())
         {
             return Err(refusal);
         }
@@ -130,7 +132,7 @@ impl Intake {
             return self.append_only_derived(incoming, &processed, contribution, spans, None);
         };
 
-        let header = self.encode_header(incoming, spans.is_some());
+        let header = self.encode_header(incoming, &stages, spans.is_some());
         // The companion is a second frame with what the records add to derived metrics. One sync covers both.
         let has_frame = true;
         let appended = self.derived.contribute(contribution, spans, has_frame, |companion| {
@@ -178,16 +180,16 @@ impl Intake {
     }
 
     /// The header marks spans that are counted here, so that a gateway which receives them does not count them again.
-    /// It marks logs and scrapes whose times may be wrong.
-    fn encode_header(&self, incoming: &IncomingFrame, are_spans_counted: bool) -> Vec<u8> {
+    /// It marks logs and scrapes whose times may be wrong, and tells what the stages have hidden.
+    fn encode_header(&self, incoming: &IncomingFrame, stages: &Stages, are_spans_counted: bool) -> Vec<u8> {
+        let hidden = self.store.hiding().mark(incoming, stages);
+        let header = |intake_meta: &IntakeMetadata| header_with_hidden(incoming.kind, intake_meta, hidden.as_deref());
         if let Some(mark) = self.store.unset_clock().mark(incoming.kind, &incoming.intake_meta) {
-            let marked = IntakeMetadata { clock: Some(mark), ..incoming.intake_meta.clone() };
-            model::envelope::header(incoming.kind, &marked)
+            header(&IntakeMetadata { clock: Some(mark), ..incoming.intake_meta.clone() })
         } else if are_spans_counted {
-            let marked = IntakeMetadata { counted: self.derived.spans.counts(), ..incoming.intake_meta.clone() };
-            model::envelope::header(incoming.kind, &marked)
+            header(&IntakeMetadata { counted: self.derived.spans.counts(), ..incoming.intake_meta.clone() })
         } else {
-            model::envelope::header(incoming.kind, &incoming.intake_meta)
+            header(&incoming.intake_meta)
         }
     }
 

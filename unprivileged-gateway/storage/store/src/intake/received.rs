@@ -122,11 +122,12 @@ impl ReceivedLogs {
             labels.push((UNKNOWN_SERVICE.0.to_owned(), UNKNOWN_SERVICE.1.to_owned()));
         }
         let file = Some(FileRef { labels, ..FileRef::default() });
+        let hidden = Some(self.stages.pipeline.mark().to_vec());
         self.frames.push_back(IncomingFrame {
             signal: Signal::Logs,
             kind: FrameKind::LogRecords,
             items,
-            intake_meta: IntakeMetadata { file, ..self.intake_meta.clone() },
+            intake_meta: IntakeMetadata { file, hidden, ..self.intake_meta.clone() },
             body,
             source: self.source,
             origin: None,
@@ -146,7 +147,9 @@ impl ReceivedLogs {
     /// Appends the frames without waiting for their sync, and returns the receipt of the last one, if any. After an
     /// error, another call appends the rest.
     pub fn append(&mut self, intake: &Intake) -> Result<Option<Receipt>, Refusal> {
-        if let Some(refusal) = refusal_by_rules(&self.tally, self.source, self.records, intake.store.telemetry()) {
+        if let Some(refusal) =
+            refusal_by_rules(&self.tally, Signal::Logs, self.source, self.records, intake.store.telemetry())
+        {
             return Err(refusal);
         }
 

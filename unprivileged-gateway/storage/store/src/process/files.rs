@@ -82,6 +82,8 @@ pub struct FileContext<'a> {
     source_name: Cow<'static, str>,
     is_pods: bool,
     has_unknown_pod: bool,
+    /// Whether the file is that of a pod whose labels are not known now.
+    is_pod_gone: bool,
     known: Pairs,
     pub(super) parser: Chosen,
     is_annotated: bool,
@@ -144,16 +146,18 @@ impl FileParsers {
         annotated.entry(key).or_insert_with(|| Annotation::compile(text, path, pipeline)).clone()
     }
 
-    /// Returns the fields that stages can match in a file's lines: labels, metadata and the pod's labels.
-    fn known(&self, source: &LogFileInfo) -> Pairs {
+    /// Returns the fields that stages can match in a file's lines: labels, metadata and the pod's labels. The flag is
+    /// set if the pod is not found.
+    fn known(&self, source: &LogFileInfo) -> (Pairs, bool) {
         let (mut known, metadata) = self.labels.of(source, None);
         known.extend(metadata);
-        if let Some(pod) = source.pod.as_ref().and_then(|pod| self.pods.by_uid(&pod.uid)) {
-            let own = pod.meta.labels.iter().map(|(name, value)| (name.to_string(), value.to_string()));
-            let new: Vec<_> = own.filter(|(name, _)| !known.iter().any(|(held, _)| held == name)).collect();
-            known.extend(new);
-        }
-        known
+        let Some(pod) = source.pod.as_ref().and_then(|pod| self.pods.by_uid(&pod.uid)) else {
+            return (known, source.pod.is_some());
+        };
+        let own = pod.meta.labels.iter().map(|(name, value)| (name.to_string(), value.to_string()));
+        let new: Vec<_> = own.filter(|(name, _)| !known.iter().any(|(held, _)| held == name)).collect();
+        known.extend(new);
+        (known, false)
     }
 }
 
@@ -202,13 +206,14 @@ impl Stages {
             source_name: source_name(&source.root),
             is_pods,
             has_unknown_pod: has_unknown_pod(&source.enrichment),
+            is_pod_gone: false,
             known: Pairs::new(),
             parser,
             is_annotated,
             has_invalid_annotation,
         };
         if context.has_rules() {
-            context.known = self.files.known(source);
+            (context.known, context.is_pod_gone) = self.files.known(source);
         }
         context
     }
@@ -218,6 +223,19 @@ impl FileContext<'_> {
     /// Whether the file's records are assembled on receipt. Otherwise its bytes are stored as they are.
     pub fn has_rules(&self) -> bool {
         self.parser.is_some() || self.pipeline.is_for(StageSignal::Logs)
+    }
+
+    /// Returns the rules of another pipeline, for stored lines. Only those of a file have passed its parser.
+    pub(crate) fn rules_for_stored<'r>(
+        &'r self,
+        pipeline: &'r StagePipeline,
+        mut frame: FrameFields<'r>,
+        is_file: bool,
+    ) -> FileRules<'r> {
+        let parser = self.parser.as_deref().filter(|_| is_file);
+        frame.lacks_parsed_fields |= parser.is_some_and(Parser::reads_fields);
+        frame.has_unknown_pod |= self.is_pod_gone;
+        pipeline.for_file(FileSource { frame, has_fields: true, known: &self.known, parser, ..FileSource::default() })
     }
 
     pub fn rules(&self) -> FileRules<'_> {

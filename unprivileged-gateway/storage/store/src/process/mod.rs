@@ -8,6 +8,7 @@
 
 mod error;
 pub mod files;
+mod hiding_stages;
 mod pod_needs;
 mod reapply;
 pub mod sample;
@@ -16,9 +17,11 @@ pub use error::{ParserError, StagesError};
 
 use crate::enrich::relabel::ContainerRelabel;
 use crate::incoming::{IncomingFrame, Refusal, RefusalClass, RefusalReason};
+use crate::marks::Marks;
 use bytes::Bytes;
 use config::Config;
 use files::FileParsers;
+use hiding_stages::HidingStages;
 use logs::parse::Settings;
 use model::edit::EditError;
 use model::envelope::FrameKind;
@@ -56,6 +59,7 @@ pub struct Stages {
     pub cpu_profile_rules: Option<ContainerRelabel>,
     /// The stages for traces that change spans without removing any.
     span_edits: StagePipeline,
+    pub(crate) hiding: HidingStages,
 }
 
 #[derive(Default)]
@@ -86,9 +90,11 @@ impl Stages {
     }
 
     fn with_options(config: &Config, pods: &PodIndex, options: CompileOptions<'_>) -> Result<Arc<Stages>, StagesError> {
-        let stages = configured_stages(config)?;
+        let hashers = hashers(config)?;
+        let stages = configured_stages(config, &hashers);
+        let hiding = HidingStages::new(config, hashers);
         let logs = config.logs.clone().unwrap_or_default();
-        let pipeline = compile_pipeline(&stages, &logs, options)?;
+        let pipeline = compile_pipeline(&stages, &logs, options)?.with_mark(hiding.marks.of(Signal::Logs));
 
         let trace_stages = stages.iter().filter(|stage| stage.signal == StageSignal::Traces);
         let span_stages: Vec<Stage> = trace_stages.filter_map(Stage::without_drops).collect();
@@ -100,7 +106,16 @@ impl Stages {
 
         let pod_log_rules = compile_relabel(config, pods, MetadataTarget::PodLogs)?;
         let cpu_profile_rules = compile_relabel(config, pods, MetadataTarget::Profiles)?;
-        Ok(Arc::new(Stages { journals, pipeline, files, entries, pod_log_rules, cpu_profile_rules, span_edits }))
+        Ok(Arc::new(Stages {
+            journals,
+            pipeline,
+            files,
+            entries,
+            pod_log_rules,
+            cpu_profile_rules,
+            span_edits,
+            hiding,
+        }))
     }
 
     pub fn overflows(&self) -> Vec<Overflow> {
@@ -173,13 +188,18 @@ impl Stages {
     }
 }
 
-/// Converts the section `process` to stages. Fails if a key file cannot be read.
-fn configured_stages(config: &Config) -> Result<Vec<Stage>, StagesError> {
+/// Returns the hasher of each stage. Fails if a key file cannot be read.
+fn hashers(config: &Config) -> Result<Vec<Hasher>, StagesError> {
+    let of_stage = |stage: &config::Stage| {
+        hasher(stage.key_file().as_deref()).map_err(|error| StagesError::KeyFile { stage: stage.name.clone(), error })
+    };
+    config.process.iter().map(of_stage).collect()
+}
+
+fn configured_stages(config: &Config, hashers: &[Hasher]) -> Vec<Stage> {
     let mut stages: Vec<Stage> = Vec::new();
-    for stage in &config.process {
-        let hasher = hasher(stage.key_file().as_deref())
-            .map_err(|error| StagesError::KeyFile { stage: stage.name.clone(), error })?;
-        stages.extend(stage.compiled(hasher));
+    for (stage, hasher) in config.process.iter().zip(hashers) {
+        stages.extend(stage.compiled(hasher.clone()));
     }
 
     for stage in &mut stages {
@@ -189,7 +209,7 @@ fn configured_stages(config: &Config) -> Result<Vec<Stage>, StagesError> {
             *tenant_attributes = config.derived_tenant_attributes();
         }
     }
-    Ok(stages)
+    stages
 }
 
 /// Returns only the first error, because validation of the configuration has already reported all of them, with line
@@ -220,8 +240,9 @@ fn compile_entry_stages(
     options: CompileOptions<'_>,
 ) -> Result<Option<EntryStages>, StagesError> {
     let Some(at) = config.process.iter().position(|stage| stage.line.is_some()) else { return Ok(None) };
-    let (before, after) = stages.split_at(at.min(stages.len()));
-    let after = Stages { pipeline: compile_pipeline(after, logs, options)?, ..Stages::default() };
+    let (before, after) = stages.split_at(config.process[..at].iter().flat_map(|stage| stage.signal.iter()).count());
+    let pipeline = compile_pipeline(after, logs, options)?.with_mark(Marks::new(config).of(Signal::Logs));
+    let after = Stages { pipeline, ..Stages::default() };
     Ok(Some(EntryStages { before: compile_pipeline(before, logs, options)?, after: after.into() }))
 }
 
@@ -269,11 +290,11 @@ pub(crate) fn count(tally: &Tally, signal: Signal, telemetry: &Telemetry) {
     for ((rule, failure), records) in &tally.failed {
         telemetry.parse_failed(rule, failure.name(), (*records).into());
     }
-    count_attempt(tally, telemetry);
+    count_attempt(tally, signal, telemetry);
 }
 
 /// Updates the counters of rules and quotas. These include requests that the rules refuse.
-fn count_attempt(tally: &Tally, telemetry: &Telemetry) {
+fn count_attempt(tally: &Tally, signal: Signal, telemetry: &Telemetry) {
     for rule in &tally.rules {
         let counts = RuleCounts {
             seen: rule.seen.into(),
@@ -281,7 +302,7 @@ fn count_attempt(tally: &Tally, telemetry: &Telemetry) {
             changed: rule.changed.into(),
             failed: rule.failed.into(),
         };
-        telemetry.rule_applied(&rule.rule, counts, rule.example.as_deref());
+        telemetry.rule_applied(&rule.rule, signal, counts, rule.example.as_deref());
     }
     for Exceeded { stage, value, records, .. } in &tally.exceeded {
         telemetry.quota_exceeded(stage, &String::from_utf8_lossy(value), (*records).into());
@@ -291,13 +312,19 @@ fn count_attempt(tally: &Tally, telemetry: &Telemetry) {
 /// Returns and counts the refusal of a request with `records` records that is above its quota, or for
 /// which a rule with `error_mode: propagate` has failed. Only a sender that gets a response is refused, because the
 /// other sources would lose the records or delay those of others.
-pub(crate) fn refusal_by_rules(tally: &Tally, source: Source, records: u32, telemetry: &Telemetry) -> Option<Refusal> {
+pub(crate) fn refusal_by_rules(
+    tally: &Tally,
+    signal: Signal,
+    source: Source,
+    records: u32,
+    telemetry: &Telemetry,
+) -> Option<Refusal> {
     if !(source.is_listener() && source.expects_ack()) {
         return None;
     }
 
     if let Some(message) = tally.propagated.clone() {
-        count_attempt(tally, telemetry);
+        count_attempt(tally, signal, telemetry);
         return Some(Refusal {
             class: RefusalClass::Invalid,
             reason: RefusalReason::StageFailed,
@@ -307,7 +334,7 @@ pub(crate) fn refusal_by_rules(tally: &Tally, source: Source, records: u32, tele
     }
 
     let exceeded = tally.refusing(records)?;
-    count_attempt(tally, telemetry);
+    count_attempt(tally, signal, telemetry);
     let stage = &exceeded.stage;
     let value = String::from_utf8_lossy(&exceeded.value);
     let owner = if value.is_empty() { String::new() } else { format!(" of {value:?}") };

@@ -73,7 +73,7 @@ fn has_source(config: &Config, target: MetadataTarget) -> bool {
 
 fn derives_series(config: &Config, target: MetadataTarget) -> bool {
     let counts_spans = config.span_metrics.is_some() || config.service_graph.is_some();
-    let is_measured = config.process.iter().any(|it| it.metric.is_some() && it.signal.signal() == signal_of(target));
+    let is_measured = config.process.iter().any(|it| it.metric.is_some() && it.signal.contains(signal_of(target)));
     (counts_spans && target == MetadataTarget::OtlpTraces) || is_measured
 }
 

@@ -20,6 +20,7 @@ pub use resolve::{Resolver, Selection, StoredItem, unresolved};
 
 use crate::commit::{CommitSettings, Committer};
 use crate::incoming::{Refusal, RefusalClass, RefusalReason};
+use crate::marks::Marks;
 use bytes::Bytes;
 use config::Config;
 use frames::quarantine::{EncodeError, head, markers, retaining_destination};
@@ -143,6 +144,8 @@ struct Inner {
     resolved: Mutex<ResolvedCount>,
     /// This gateway's `node.name`.
     node: String,
+    /// What the current stages hide. The destinations restart when it changes, so their items have passed it.
+    hidden: Mutex<Marks>,
     committer: Committer,
     telemetry: Telemetry,
 }
@@ -169,6 +172,7 @@ impl QuarantineLog {
             summary: Mutex::default(),
             resolved: Mutex::default(),
             node: node.to_owned(),
+            hidden: Mutex::default(),
             committer,
             telemetry,
         })))
@@ -245,8 +249,14 @@ impl QuarantineLog {
         }
     }
 
+    pub(crate) fn set_hidden(&self, hidden: Marks) {
+        *self.0.hidden.lock() = hidden;
+    }
+
     fn append_item(&self, item: &QuarantineItem) -> Result<u64, Refusal> {
-        let header = Header { node: self.0.node.clone(), ..item.header.clone() };
+        let signal = Signal::ALL.into_iter().find(|signal| signal.name() == item.header.signal);
+        let hidden = signal.map(|signal| self.0.hidden.lock().of(signal).to_vec());
+        let header = Header { node: self.0.node.clone(), hidden, ..item.header.clone() };
         let items = u32::try_from(item.items).unwrap_or(u32::MAX);
         let head = head(&header).map_err(encoding_failed)?;
         self.append(frame(&[&head, &item.payload], items, item.header.at))

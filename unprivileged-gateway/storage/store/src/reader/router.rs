@@ -327,6 +327,7 @@ pub(crate) fn metadata_of_lines(closing: &IntakeMetadata, source: &LogFileInfo) 
         tenant,
         released: closing.released.clone(),
         rules: closing.rules.clone(),
+        hidden: closing.hidden.clone(),
         ..IntakeMetadata::default()
     }
 }

@@ -27,7 +27,7 @@ impl StallWatch {
             let Some(ledger) = shard.ledger(&self.id) else { continue };
             let records = ledger.backlog().records;
             // Only an operator can free space in the quarantine, and the state of the destination says so.
-            if records == 0 || ledger.health().is_quarantine_full {
+            if records == 0 || ledger.health().is_quarantine_full || self.store.unset_clock().is_waiting() {
                 self.backlog_since.remove(shard.log.name());
                 continue;
             }

@@ -39,6 +39,9 @@ pub(crate) struct BootClock {
     offset: i64,
     /// The time of the steady clock at which it was found to be set.
     set_at: Option<u64>,
+    /// The same for its last step.
+    #[serde(default)]
+    stepped_at: Option<u64>,
 }
 
 /// What the machine says at one moment.
@@ -54,7 +57,6 @@ struct State {
     earlier: Vec<BootClock>,
     /// This is `None` without `node.wait_for_clock`.
     current: Option<BootClock>,
-    stepped_at: Option<u64>,
     problem: Option<(String, Raised)>,
 }
 
@@ -75,7 +77,13 @@ impl UnsetClock {
         if wait.is_some() {
             current = boots.pop_if(|boot| boot.kernel_id == boot_id).or_else(|| {
                 let offset = telemetry.clock().offset_ns();
-                Some(BootClock { number: fastrand::u64(..), kernel_id: boot_id.to_owned(), offset, set_at: None })
+                Some(BootClock {
+                    number: fastrand::u64(..),
+                    kernel_id: boot_id.to_owned(),
+                    offset,
+                    set_at: None,
+                    stepped_at: None,
+                })
             });
             boots.drain(..boots.len().saturating_sub(BOOTS_MAX));
         }
@@ -114,9 +122,9 @@ impl UnsetClock {
         let Facts { is_synchronised, uptime, lacks_space } = read_facts();
         let (offset, now) = (clock.offset_ns(), clock.now_ns());
         if std::mem::replace(&mut boot.offset, offset).abs_diff(offset) >= STEP_NS_MIN {
-            state.stepped_at = Some(now);
+            boot.stepped_at = Some(now);
         }
-        let has_stepped = state.stepped_at.is_some_and(|at| now >= at + SET_AFTER_STEP.as_nanos() as u64);
+        let has_stepped = boot.stepped_at.is_some_and(|at| now >= at + SET_AFTER_STEP.as_nanos() as u64);
         if has_stepped || matches!(is_synchronised, Ok(true)) {
             boot.set_at = Some(now);
             state.problem = None;
@@ -168,7 +176,7 @@ impl UnsetClock {
     }
 
     /// Whether the frames of this boot wait for the clock.
-    pub(crate) fn is_waiting(&self) -> bool {
+    pub fn is_waiting(&self) -> bool {
         self.is_waiting.load(Relaxed)
     }
 

@@ -155,6 +155,7 @@ fn a_step_that_the_kernel_is_not_told_of_ends_the_wait_and_later_steps_change_no
     for (uptime_s, is_waiting) in [(10, true), (39, true), (40, false)] {
         machine.at(uptime_s, 0, false);
         assert_eq!(machine.clock.is_waiting(), is_waiting, "at {uptime_s}");
+        machine.restart("first", WAIT);
     }
     machine.at(50, 100 * SECOND, true);
     assert_eq!([&frame, &machine.scrape()].map(|frame| machine.delivered_s(frame)), [0, 150]);

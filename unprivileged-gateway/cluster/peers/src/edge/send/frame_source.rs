@@ -7,7 +7,7 @@ use crate::wire::{Cause, HOPS_MAX};
 use logs::chunk::FileLabels;
 use model::signal::Signal;
 use std::sync::Arc;
-use store::reader::backlog::{Backlog, exclusion};
+use store::backlog::{Backlog, exclusion};
 use store::reader::router::Router;
 use store::release::{self, Recipient};
 use store::saved_state::READ_RETRY_DELAY;

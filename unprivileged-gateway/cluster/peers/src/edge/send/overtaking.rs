@@ -182,7 +182,7 @@ mod tests {
     use config::{Config, OnQuarantineFull};
     use model::signal::Signal;
     use store::Storage;
-    use store::reader::backlog::Backlog;
+    use store::backlog::Backlog;
     use store::release::Recipient;
     use telemetry::Telemetry;
     use telemetry::steady_clock::Period;

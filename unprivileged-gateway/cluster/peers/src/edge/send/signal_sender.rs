@@ -22,7 +22,7 @@ use retry::Backoff;
 use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use store::reader::backlog::Backlog;
+use store::backlog::Backlog;
 use store::reader::rate_limit::RateLimit;
 use store::reader::router::Router;
 use store::release::Recipient;

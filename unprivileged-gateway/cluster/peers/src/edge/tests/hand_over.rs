@@ -128,7 +128,9 @@ async fn the_backlog_reaches_the_successor_once_with_its_done_sets() {
     let done: Vec<(u32, Vec<String>)> = successor.frames(Signal::Logs).into_iter().map(|f| (f.items, f.done)).collect();
     let a = || vec!["+loki/a".to_owned()];
     assert_eq!(done, [(1, a()), (2, a()), (3, vec![]), (4, vec![])]);
-    assert_eq!(successor.frames(Signal::Traces)[0].payload.len(), leaving_node.frames(Signal::Traces)[0].payload.len());
+    let [taken, given] =
+        [&successor, &leaving_node].map(|node| store::frame_codec::open(&node.frames(Signal::Traces)[0]).unwrap());
+    assert!(taken.raw == given.raw && taken.intake_meta.hidden == Some(Vec::new()));
     assert_eq!(leaving_node.storage.store.quarantine().kept(), 0);
     let quarantined = [("leaver", "second"), ("leaver", "first"), ("successor", "its own")];
     assert_eq!(successor.quarantined(), quarantined.map(|(node, text)| (node.to_owned(), text.to_owned())));

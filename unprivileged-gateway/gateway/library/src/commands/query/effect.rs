@@ -20,7 +20,7 @@ pub(super) fn signed(share: f64) -> String {
 pub(crate) fn print_effect(effect: &RuleEffect, out: &mut dyn Write) -> io::Result<()> {
     let [from, to] = [effect.from_ms, effect.to_ms].map(|ms| short_time(ms, true));
     let estimate = if effect.is_estimate { ", estimated from a part of them" } else { "" };
-    writeln!(out, "effect on the stored records from {from} to {to}{estimate}:")?;
+    writeln!(out, "effect on the records received from {from} to {to}{estimate}:")?;
     if effect.flows.is_empty() {
         writeln!(out, "  every destination would get the same")?;
     }
@@ -54,6 +54,7 @@ fn print_flow(flow: &FlowEffect, out: &mut dyn Write) -> io::Result<()> {
             text.iter().try_for_each(|text| writeln!(out, "    {sign} {}", shown(text)))?;
         }
     }
+    print_messages("    changed:", &flow.changed_messages, flow.other_changed_records, out)?;
     print_messages("    no longer sent:", &flow.messages, flow.other_records, out)?;
     if flow.lost_errors > 0 {
         writeln!(out, "    {} would no longer be sent", counted(flow.lost_errors, "error"))?;

@@ -395,7 +395,7 @@ impl Case {
 
     /// Whether the record goes through this stage of `process`.
     pub(super) fn passes(&self, stage: &Stage) -> bool {
-        self.signal() == Some(stage.signal.signal())
+        self.signal().is_some_and(|signal| stage.signal.contains(signal))
     }
 }
 

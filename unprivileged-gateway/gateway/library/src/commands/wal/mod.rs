@@ -112,6 +112,14 @@ fn perform(loaded: &Loaded, command: &WalCommand, out: &mut dyn Write, err: &mut
             let has_failed = response.nodes.iter().any(|node| node.error.is_some());
             return Ok(if is_unknown || has_failed { Exit::Failed } else { Exit::Success });
         }
+        WalCommand::Purge { signal, all_nodes, yes } => {
+            let scope = if *all_nodes { "cluster" } else { "node" };
+            let response: api::SignalPurgeResponse =
+                source.post(&format!("purge?signal={signal}&scope={scope}&confirm={yes}"))?;
+            output::signal_purged(&response, out)?;
+            let is_incomplete = |node: &api::NodePurge| node.error.is_some() || *yes && node.purged.kept_records > 0;
+            return Ok(if response.nodes.iter().any(is_incomplete) { Exit::Failed } else { Exit::Success });
+        }
         WalCommand::SetAside { destination } => {
             let response = source.post(&format!("set-aside/{}", destination_path(destination)))?;
             output::set_aside(&response, out)?;

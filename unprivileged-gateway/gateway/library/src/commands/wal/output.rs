@@ -138,6 +138,32 @@ pub(super) fn verified(response: &VerifyResponse, out: &mut dyn Write) -> io::Re
 }
 
 /// Prints the output of `gateway wal forget`.
+pub(super) fn signal_purged(response: &api::SignalPurgeResponse, out: &mut dyn Write) -> io::Result<()> {
+    let (deleted, kept) = if response.is_confirmed { ("deleted", "kept") } else { ("would delete", "would keep") };
+    let signal = printable(&response.signal, TEXT_CHARS_MAX);
+    for api::NodePurge { name, purged, error } in &response.nodes {
+        let name = printable(name, TEXT_CHARS_MAX);
+        if let Some(error) = error {
+            writeln!(out, "{name}: failed: {}", printable(error, TEXT_CHARS_MAX))?;
+            continue;
+        }
+        writeln!(out, "{name}: {deleted} {} of {signal} ({})", counted(purged.records, "record"), size(purged.bytes))?;
+        if purged.kept_records > 0 {
+            let needed_by = printable(&purged.needed_by.join(", "), TEXT_CHARS_MAX);
+            let why = if needed_by.is_empty() {
+                "that are still in use".to_owned()
+            } else {
+                format!("until {needed_by} has its backlog")
+            };
+            writeln!(out, "{name}: {kept} {} {why}; repeat the command later", counted(purged.kept_records, "record"))?;
+        }
+    }
+    if !response.is_confirmed {
+        writeln!(out, "nothing was deleted; add --yes to delete them")?;
+    }
+    Ok(())
+}
+
 pub(super) fn forgotten(response: &ForgetResponse, out: &mut dyn Write) -> io::Result<()> {
     for log in &response.logs {
         writeln!(

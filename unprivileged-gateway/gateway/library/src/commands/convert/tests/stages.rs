@@ -31,7 +31,7 @@ fn converted(text: &str, with_sampling: bool) -> StagePipeline {
         read_section("x", &yaml, &["process"], &|_| None).unwrap_or_else(|e| panic!("{}", e.render()));
     let hasher = Hasher(Arc::new(|secret| secret.len() as u64));
     let kept = stages.iter().filter(|stage| with_sampling || stage.sample.is_none());
-    let compiled: Vec<_> = kept.filter_map(|stage| stage.compiled(hasher.clone())).collect();
+    let compiled: Vec<_> = kept.flat_map(|stage| stage.compiled(hasher.clone())).collect();
     StagePipeline::new(&compiled).expect("the converted stages are valid")
 }
 
