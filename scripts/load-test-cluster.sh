@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the chart's load test against a release in kubectl's current cluster, without changing the release.
-# See docs/guides/load-test.md. The exit code is that of the Job's container, which is 3 if records were lost.
+# See docs/guides/load-test.md. The exit code is that of the Job's first pod, which is 3 if records were lost.
 set -euo pipefail
 ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/lib.sh"
@@ -12,16 +12,17 @@ release=$1 namespace=$2 rates=${3//, /,} seconds=$4 out=$5
 
 kube() { kubectl -n "$namespace" "$@"; }
 selector=app.kubernetes.io/instance=$release,app.kubernetes.io/component=load-test
-pod_status() { kube get pods -l "$selector" -o "jsonpath={.items[*].status.$1}"; }
+first_pod=$selector,batch.kubernetes.io/job-completion-index=0
+pod_status() { kube get pods -l "$first_pod" -o "jsonpath={.items[*].status.$1}"; }
 
 values=$(helm get values "$release" -n "$namespace" -o yaml)
 # The chart's lookups decide the name of the Service, so it is rendered with access to the cluster.
 objects=$(helm template "$release" "$ROOT/helm/bulkhead" -n "$namespace" --is-upgrade --dry-run=server -f - "${@:6}" \
     --set "loadTest.enabled=true,loadTest.seconds=$seconds,loadTest.rates={$rates}" \
     --show-only templates/load-test.yaml <<<"$values")
-existing=$(kube get jobs,networkpolicies -l "$selector" -o name)
+existing=$(kube get jobs,services,networkpolicies -l "$selector" -o name)
 [ -z "$existing" ] ||
-    fail "another load test exists; to end it, run: kubectl -n $namespace delete jobs,networkpolicies -l $selector"
+    fail "another load test exists; end it with: kubectl -n $namespace delete jobs,svc,networkpolicies -l $selector"
 mkdir -p "$out"
 log=$out/job.log
 : >"$log"
@@ -35,7 +36,6 @@ finish() {
 trap finish EXIT
 trap 'exit 130' INT TERM HUP
 kube create -f - <<<"$objects"
-job=$(kube get jobs -l "$selector" -o name)
 
 deadline=$((SECONDS + 300))
 until [[ $(pod_status phase) =~ Running|Succeeded|Failed ]]; do
@@ -46,12 +46,13 @@ until [[ $(pod_status phase) =~ Running|Succeeded|Failed ]]; do
     sleep 2
 done
 
+pod=$(kube get pods -l "$first_pod" -o name)
 # Bash runs a trap at once only while it is in `wait`.
-kube logs --follow "$job" | tee "$log" &
+kube logs --follow "$pod" | tee "$log" &
 wait $! || true
 # The connection may break before the Job ends, so the log is read again. A pod that was deleted has none.
 while phase=$(pod_status phase) && [ "$phase" = Running ]; do sleep 2; done
-if whole=$(kube logs "$job"); then printf '%s\n' "$whole" >"$log"; fi
+if whole=$(kube logs "$pod"); then printf '%s\n' "$whole" >"$log"; fi
 code=$(pod_status 'containerStatuses[0].state.terminated.exitCode')
 [ -n "$code" ] || fail "the Job has no result: its pod was deleted, or has passed its deadline"
 exit "$code"

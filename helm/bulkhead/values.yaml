@@ -330,8 +330,8 @@ collector:
   reportToGateway: auto
   # -- Let the users of the gateway replicas search and release each node's records. Requires `reportToGateway`.
   allowQueries: true
-  # -- Send to the gateway replicas instead of the destinations in `send`. The backlog of an outage then lies on the
-  # replicas' volumes, and survives the loss of a node.
+  # -- Send to the gateway replicas instead of the backends. The backlog of an outage then lies on the replicas'
+  # volumes, and survives the loss of a node. `config.send` must have no backend that the replicas lack.
   sendThroughGateway: false
   # -- An existing Secret for `sendThroughGateway`, with `ca.crt`, and with `tls.crt` and `tls.key` for server and
   # client authentication as `NAME-cluster.NAMESPACE.svc`. If empty, Helm generates one, provided that it has access to
@@ -540,12 +540,12 @@ loadTest:
   # -- The duration of each step in seconds.
   # @schema { minimum: 10, maximum: 86400 }
   seconds: 120
-  # -- The number of connections.
+  # -- The number of connections. The Job has a pod for every eight of them.
   # @schema { minimum: 1, maximum: 1024 }
   senders: 24
   # -- The destination to measure, such as `loki/logs`. It is needed if several destinations get logs.
   destination: ""
-  # -- Resource requests and limits of the Job.
+  # -- Resource requests and limits of each pod of the Job.
   # @schema { $ref: "#/definitions/Resources" }
   resources:
     requests: { cpu: "1", memory: 256Mi }

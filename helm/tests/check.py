@@ -30,6 +30,7 @@ import kubernetes_validate
 import lookup
 import rules
 import yaml
+from testkit.schema import receiver_addresses
 
 HERE = pathlib.Path(__file__).resolve().parent
 CHART = HERE.parent / "bulkhead"
@@ -252,6 +253,27 @@ def wrong_expected_collectors(chart):
             yield f"{values} gives {found}"
 
 
+def wrong_receivers():
+    """The chart's table must have each address that the schema has below `receive`."""
+    table = yaml.safe_load((CHART / "templates/_receivers.tpl").read_text().split("-}}\n")[1].split("{{-")[0])
+    known = {(row["key"], bool(row.get("isNamed")), port["key"]) for row in table for port in row["ports"]}
+    yield from (f"{address} is in only one of them" for address in sorted(known ^ receiver_addresses()))
+
+
+def wrong_shared_destinations(chart):
+    """Earlier conversions gave each workload its own copy of a destination, which must get each record once."""
+    loki = {"url": "http://loki/loki/api/v1/push"}
+    values = {
+        "existingSecret": KEYS,
+        "gateway": {"config": {"send": {"loki": {"a": loki | {"line": "alloy_json", "attribute_labels": {}}}}}},
+        "collector": {"sendThroughGateway": True, "edgeSecret": "edge", "config": {"send": {"loki": {"b": loki}}}},
+    }
+    _, objects = render(chart, values)
+    text = next(o for o in objects if rules.name(o) == f"ConfigMap/{RELEASE}-collector")["data"]["10-chart.yaml"]
+    if (kinds := list(yaml.safe_load(text)["send"])) != ["edge"]:
+        yield f"the node agents send to {kinds}"
+
+
 def wrong_load_test(chart):
     """A null removes a default, like `--reuse-values` on a release of an earlier chart."""
 
@@ -264,7 +286,7 @@ def wrong_load_test(chart):
         yield "it runs without a request"
     if rendered(images=earlier, loadTest=on | no_defaults) != rendered(loadTest=on):
         yield "the template's defaults differ from values.yaml"
-    if "NetworkPolicy" in rendered(loadTest=on, gateway={"networkPolicy": {"enabled": False}}):
+    if "port: otlp-grpc" in rendered(loadTest=on, gateway={"networkPolicy": {"enabled": False}}):
         yield "its policy shuts out all other senders"
 
 
@@ -461,6 +483,8 @@ def main():
         score.report("the collectors that the replicas expect", wrong_expected_collectors(chart))
         score.report("an unquoted `off` reaches the gateway", wrong_keys_with_off())
         score.report("an empty section gives no stack trace", unclear_errors_of_empty_sections(chart))
+        score.report("the table of receivers", wrong_receivers())
+        score.report("the node agents leave shared destinations to the replicas", wrong_shared_destinations(chart))
         score.report("the load test", wrong_load_test(chart))
         score.report("every source of an Azure identity is accepted", refused_identities(chart))
         score.report("KEDA's triggers", wrong_keda_triggers(chart, rendered.get("aks", [])))

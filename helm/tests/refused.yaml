@@ -104,3 +104,11 @@
       secrets: [ a ]
       config: { http: { tls: { cert_file: /etc/bulkhead/secrets/a/cert, key_file: /etc/bulkhead/secrets/a/key } } }
 - { says: "/loadTest/rates/0", values: { loadTest: { rates: [ 5x ] } } }
+- says: "they lack collector.config.send.loki.pods"
+  values:
+    existingSecret: a
+    send: { loki: { all: { url: "http://loki/loki/api/v1/push" } } }
+    collector:
+      sendThroughGateway: true
+      edgeSecret: edge
+      config: { send: { loki: { pods: { url: "http://loki/loki/api/v1/push", tenant: pods } } } }

@@ -41,6 +41,8 @@ def containers(template):
 
 
 def selected(objects, labels):
+    # The controller of a Job adds this label to each pod.
+    labels = {key: value for key, value in labels.items() if key != "batch.kubernetes.io/job-completion-index"}
     return [t for _, t in pods(objects) if labels.items() <= t["metadata"]["labels"].items()]
 
 
@@ -101,7 +103,7 @@ def every_named_port_exists(objects):
             for key in ("name", "containerPort")
         }
         wanted = [(str(p["targetPort"]), p["protocol"]) for p in o["spec"].get("ports", [])]
-        wanted += [(p["port"], p["protocol"]) for i in o["spec"].get("ingress", []) for p in i["ports"]]
+        wanted += [(p["port"], p["protocol"]) for i in o["spec"].get("ingress", []) for p in i.get("ports", [])]
         yield from (
             f"{name(o)} refers to port {port}, which no container has" for port in wanted if port not in present
         )

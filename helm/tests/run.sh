@@ -20,4 +20,4 @@ fi
 [ -x "$gateway" ] ||
     { printf 'SKIP helm: rendered configurations are not checked because %s is not built\n' "$gateway" && gateway=; }
 need_conda helm kubernetes-helm || true
-exec "$tools/bin/python" -B "$ROOT/helm/tests/check.py" "$gateway" "$@"
+PYTHONPATH=$ROOT/scripts exec "$tools/bin/python" -B "$ROOT/helm/tests/check.py" "$gateway" "$@"

@@ -23,6 +23,7 @@ import sources
 from evaluator import TARGET, Evaluator, NixError, Unavailable, system
 from host import ROOT
 from testkit.net import free_address
+from testkit.schema import receiver_addresses
 
 BINARIES = pathlib.Path(os.environ.get("BULKHEAD_BIN_DIR", TARGET / "ci")).resolve()
 # The maximum scores of `systemd-analyze security`. The remaining exposure is what each service needs to work.
@@ -354,6 +355,13 @@ class Modules(unittest.TestCase):
         )
         self.assertEqual(over_http["firewall"], {"allowedTCPPorts": [8080], "allowedUDPPorts": [9000]})
         self.assertEqual(NIX.module("{ services.bulkhead.enable = true; }")["firewall"]["allowedTCPPorts"], [])
+
+    def test_the_firewall_opens_every_address_that_the_schema_has_below_receive(self):
+        for receiver, is_named, key in sorted(receiver_addresses()):
+            path = ".".join([receiver, *["a"] * is_named, key])
+            settings = f'enable = true; openFirewall = true; settings.receive.{path} = "0.0.0.0:7777";'
+            ports = NIX.module("{ services.bulkhead.gateway = { %s }; }" % settings)["firewall"]
+            self.assertIn(7777, ports["allowedTCPPorts"] + ports["allowedUDPPorts"], path)
 
     def test_the_state_of_the_clock_can_be_read_only_if_the_configuration_may_need_it(self):
         for setting, is_needed in (

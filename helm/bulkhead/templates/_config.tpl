@@ -20,6 +20,7 @@ precedence. They are detected with `hasKey`, because the merge functions treat `
 {{- /* NOTES.txt warns that this token is sent without TLS, so each pod need not log the same warning. */ -}}
 {{- if not (or (hasKey $http "tls") (hasKey $http "allow_cleartext")) }}{{ $_ := set $http "allow_cleartext" true }}{{ end -}}
 {{- end -}}
+{{- if and $hasEdges (not $gateway) }}{{ include "bulkhead.leaveToReplicas" $workload }}{{ end -}}
 {{- $send := $config.send | default dict -}}
 {{- $shared := deepCopy ($root.Values.send | default dict) -}}
 {{- include "bulkhead.removeNulls" $shared -}}
@@ -41,26 +42,32 @@ precedence. They are detected with `hasKey`, because the merge functions treat `
 {{- $storage := $config.storage | default dict -}}
 {{- $_ := set $storage "path" "/var/lib/bulkhead" -}}
 {{- $node := $config.node | default dict -}}
-{{- $receive := $config.receive | default dict -}}
-{{- range $name, $address := dict "remote_write" "0.0.0.0:9201" "loki" "0.0.0.0:3500" -}}
-{{- if and (hasKey $receive $name) (not (hasKey (get $receive $name) "listen")) }}{{ $_ := set (get $receive $name) "listen" $address }}{{ end -}}
+{{- $listeners := dict -}}
+{{- include "bulkhead.findListeners" (list $config $listeners) -}}
+{{- $overHttp := list -}}
+{{- range $listener := $listeners.all -}}
+{{- if .receiver.requests -}}
+{{- $overHttp = append $overHttp .settings -}}
+{{- range .receiver.ports }}{{ if and .default (not (hasKey $listener.settings .key)) }}{{ $_ := set $listener.settings .key .default }}{{ end }}{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- if hasKey ($config.scrape | default dict) "self" -}}
+{{- /* The alerts tell releases of the same name apart by this label. */ -}}
+{{- if not (hasKey $config.scrape.self "labels") }}{{ $_ := set $config.scrape.self "labels" (dict "namespace" $root.Release.Namespace) }}{{ end -}}
 {{- end -}}
 {{- $logs := $config.logs | default dict -}}
 {{- if $gateway -}}
 {{- if not (hasKey $node "name") }}{{ $_ := set $node "name" "${POD_NAME}" }}{{ end -}}
 {{- if $root.Values.gateway.readToken }}{{ $_ := set $http "read_token_file" "/etc/bulkhead/secret/read-token" }}{{ end -}}
-{{- $receivers := pick $receive "otlp" "remote_write" "loki" -}}
-{{- if not (contains "shutdown_delay" (toJson $receivers)) -}}
+{{- if not (contains "shutdown_delay" (toJson $overHttp)) -}}
 {{- /* A Service sends requests to a terminating pod until every kube-proxy has updated its rules. */ -}}
-{{- range $receivers }}{{ $_ := set . "shutdown_delay" "5s" }}{{ end -}}
+{{- range $overHttp }}{{ $_ := set . "shutdown_delay" "5s" }}{{ end -}}
 {{- end -}}
-{{- range pick $receive "otlp" "loki" -}}
+{{- range $listeners.all -}}
 {{- /* A new replica gets its share of lasting connections before the autoscaler judges its effect. */ -}}
-{{- if not (hasKey . "max_connection_age") }}{{ $_ := set . "max_connection_age" "90s" }}{{ end -}}
-{{- end -}}
-{{- range $receive.syslog -}}
+{{- if and (eq (toString .receiver.requests) "connection") (not (hasKey .settings "max_connection_age")) }}{{ $_ := set .settings "max_connection_age" "90s" }}{{ end -}}
 {{- /* A sender over UDP stays with its replica until that one has failed its readiness checks. */ -}}
-{{- if and (include "bulkhead.port" .udp) (not (hasKey . "shutdown_delay")) }}{{ $_ := set . "shutdown_delay" "10s" }}{{ end -}}
+{{- if and (include "bulkhead.port" .settings.udp) (not (hasKey .settings "shutdown_delay")) }}{{ $_ := set .settings "shutdown_delay" "10s" }}{{ end -}}
 {{- end -}}
 {{- if and (hasKey $logs "events") (not (hasKey $logs.events "lease")) -}}
 {{- $_ := set $logs.events "lease" (printf "%s-events" (include "bulkhead.fullname" $root)) -}}
@@ -150,9 +157,10 @@ labels are kube-prometheus-stack's, so that its dashboards work. The user's keys
 {{- $config := include "bulkhead.config" . | fromYaml -}}
 {{- $start := toDate "2006" "2000" -}}
 {{- $seconds := 0 -}}
-{{- $receive := $config.receive | default dict -}}
-{{- range concat (values (pick $receive "otlp" "remote_write" "loki")) (values ($receive.syslog | default dict)) -}}
-{{- $delay := .shutdown_delay | default "0s" | toString -}}
+{{- $listeners := dict -}}
+{{- include "bulkhead.findListeners" (list $config $listeners) -}}
+{{- range $listeners.all -}}
+{{- $delay := .settings.shutdown_delay | default "0s" | toString -}}
 {{- $seconds = max $seconds (sub ($start | dateModify $delay | dateModify "999ms" | unixEpoch) (unixEpoch $start)) -}}
 {{- end -}}
 {{- $seconds -}}
@@ -197,33 +205,17 @@ the Service, the NetworkPolicy and the pod always match it.
 */}}
 {{- define "bulkhead.ports" -}}
 {{- $config := include "bulkhead.config" . | fromYaml -}}
-{{- $otlp := dig "receive" "otlp" dict $config | default dict -}}
+{{- $listeners := dict -}}
+{{- include "bulkhead.findListeners" (list $config $listeners) -}}
 - { name: http-metrics, port: {{ include "bulkhead.port" $config.http.listen }}, protocol: TCP, for: viewers }
-{{- with include "bulkhead.port" (get $otlp "grpc") }}
-- { name: otlp-grpc, port: {{ . }}, protocol: TCP, for: producers, app: grpc }
-{{- end }}
-{{- with include "bulkhead.port" (get $otlp "http") }}
-- { name: otlp-http, port: {{ . }}, protocol: TCP, for: producers, app: http }
-{{- end }}
-{{- with dig "receive" "remote_write" "listen" "" $config }}
-- { name: remote-write, port: {{ include "bulkhead.port" . }}, protocol: TCP, for: producers, app: http }
-{{- end }}
-{{- with dig "receive" "loki" "listen" "" $config }}
-- { name: loki-push, port: {{ include "bulkhead.port" . }}, protocol: TCP, for: producers, app: http }
-{{- end }}
-{{- range $listener := dig "receive" "syslog" dict $config }}
-{{- range $protocol := list "tcp" "udp" }}
-{{- with include "bulkhead.port" (get $listener $protocol) }}
+{{- range $listener := $listeners.all }}
+{{- $isForCollectors := and (eq .path "edge") (eq $.component "gateway") (ne (include "bulkhead.edgeSecret" $.root) "") }}
+{{- range $port := .receiver.ports }}
+{{- with include "bulkhead.port" (get $listener.settings .key | default .default) }}
 {{- /* The name of a port has at most 15 characters, which a listener's name could exceed. */}}
-- { name: syslog-{{ trunc 1 $protocol }}-{{ . }}, port: {{ . }}, protocol: {{ upper $protocol }}, for: producers }
+{{- $name := ternary $port.name (printf "%s-%s" $port.name .) (empty $listener.receiver.isNamed) }}
+- { name: {{ $name }}, port: {{ . }}, protocol: {{ $port.protocol }}, for: {{ ternary "collectors" "producers" $isForCollectors }}{{ with $port.app }}, app: {{ . }}{{ end }} }
 {{- end }}
-{{- end }}
-{{- end }}
-{{- with dig "receive" "edge" nil $config }}
-{{- $for := ternary "collectors" "producers" (and (eq $.component "gateway") (ne (include "bulkhead.edgeSecret" $.root) "")) }}
-- { name: edge, port: {{ include "bulkhead.port" (get . "listen" | default "0.0.0.0:4319") }}, protocol: UDP, for: {{ $for }} }
-{{- with .listen_tcp }}
-- { name: edge-tcp, port: {{ include "bulkhead.port" . }}, protocol: TCP, for: {{ $for }} }
 {{- end }}
 {{- end }}
 {{- range dig "send" "prometheus" dict $config }}

@@ -34,6 +34,33 @@
 {{- end -}}
 {{- end -}}
 
+{{/*
+Called with a dict of `root` and a collector's `config`, from which it removes the destinations that the replicas have
+too. Any other backend is an error, because it would get the records from both, or lose them with the node.
+*/}}
+{{- define "bulkhead.leaveToReplicas" -}}
+{{- $send := .config.send | default dict -}}
+{{- $logs := .config.logs | default dict -}}
+{{- $hasOtlpLogs := or (hasKey (.config.receive | default dict) "otlp") (hasKey $logs "journal") (hasKey $logs "journals") -}}
+{{- range $kind, $destinations := omit $send "edge" "prometheus" -}}
+{{- $replicas := include "bulkhead.config" (dict "root" $.root "component" "gateway") | fromYaml -}}
+{{- range $name, $destination := $destinations -}}
+{{- $own := include "bulkhead.comparable" (list $destination $hasOtlpLogs) -}}
+{{- $isShared := false -}}
+{{- range dig "send" $kind dict $replicas }}{{ if eq $own (include "bulkhead.comparable" (list . $hasOtlpLogs)) }}{{ $isShared = true }}{{ end }}{{ end -}}
+{{- if and (not $isShared) $.root.Values.gateway.enabled -}}
+{{- fail (printf "with collector.sendThroughGateway the replicas deliver all records, but they lack collector.config.send.%s.%s or have other settings for it: move it to the top-level send, with a `where` if it is only for some records, and move its variables and volumes to the gateway" $kind $name) -}}
+{{- end -}}
+{{- end -}}
+{{- $_ := unset $send $kind -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Called with a list of a destination, and of whether the keys for logs in the form of OTLP matter. */}}
+{{- define "bulkhead.comparable" -}}
+{{- ternary (first .) (omit (first .) "line" "attribute_labels") (last .) | toJson | replace "\"off\"" "false" -}}
+{{- end -}}
+
 {{- define "bulkhead.validate.edge" -}}
 {{- if not .Values.gateway.enabled -}}
 {{- fail "collector.sendThroughGateway needs the gateway of this release: set gateway.enabled, or name another gateway in collector.config.send.edge" -}}

@@ -31,10 +31,14 @@
 {{- if dig "tls" "client_ca_file" "" $http -}}
 {{- fail (printf "%s.config.http.tls.client_ca_file would block the kubelet's health checks, which present no client certificate: use http.auth instead" $component) -}}
 {{- end -}}
-{{- $receive := $config.receive | default dict -}}
-{{- $addresses := dict "loki.listen" ($receive.loki).listen -}}
-{{- range $name, $listener := $receive.syslog -}}
-{{- range list "tcp" "udp" }}{{ $_ := set $addresses (printf "syslog.%s.%s" $name .) (get $listener .) }}{{ end -}}
+{{- $listeners := dict -}}
+{{- include "bulkhead.findListeners" (list $config $listeners) -}}
+{{- $addresses := dict -}}
+{{- range $listener := $listeners.all -}}
+{{- /* The other receivers of a replica may listen on loopback. */ -}}
+{{- if has .receiver.key (list "loki" "syslog") -}}
+{{- range .receiver.ports }}{{ $_ := set $addresses (printf "%s.%s" $listener.path .key) (get $listener.settings .key) }}{{ end -}}
+{{- end -}}
 {{- end -}}
 {{- range $key, $address := $addresses -}}
 {{- if and $address (not (regexMatch "^(off|(0\\.0\\.0\\.0|\\[::\\]|.*\\}\\]?):[0-9]+)$" (toString $address))) -}}
@@ -235,10 +239,10 @@
 
 {{/* Called with a configuration. Returns the key of a receiver that accepts any sender, or nothing. */}}
 {{- define "bulkhead.openReceiver" -}}
-{{- $receivers := pick (.receive | default dict) "otlp" "remote_write" "loki" -}}
-{{- range $name, $listener := (.receive).syslog }}{{ $_ := set $receivers (printf "syslog.%s" $name) $listener }}{{ end -}}
+{{- $listeners := dict -}}
+{{- include "bulkhead.findListeners" (list . $listeners) -}}
 {{- $found := "" -}}
-{{- range $key, $receiver := $receivers }}{{ if eq (toString $receiver.auth) "none" }}{{ $found = $found | default $key }}{{ end }}{{ end -}}
+{{- range $listeners.all }}{{ if eq (toString .settings.auth) "none" }}{{ $found = $found | default .path }}{{ end }}{{ end -}}
 {{- $found -}}
 {{- end -}}
 

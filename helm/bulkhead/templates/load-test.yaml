@@ -21,16 +21,22 @@ defaults, so this file repeats them.
 {{- $rates = append $rates (ternary . (int64 .) (kindIs "string" .)) }}
 {{- end }}
 {{- $seconds := $values.seconds | default 120 | int }}
+{{- $senders := $values.senders | default 24 | int }}
+{{- $pods := div (add $senders 7) 8 }}
+{{- $name := printf "%s-load-test" $fullname }}
 {{- $image := merge (dict) (.Values.images.loadgen | default dict) (dict "repository" "bulkhead-loadgen" "pullPolicy" "IfNotPresent") }}
 {{- $_ := set .Values.images "loadgen" $image }}
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ $fullname }}-load-test
+  name: {{ $name }}
   namespace: {{ $.Release.Namespace }}
   labels:  {{- include "bulkhead.labels" $job | nindent 4 }}
 spec:
   backoffLimit: 0
+  completionMode: Indexed
+  completions: {{ $pods }}
+  parallelism: {{ $pods }}
   # After each step, its backlog gets as long again.
   activeDeadlineSeconds: {{ add 600 (mul (len $rates) (add 60 (mul 2 $seconds))) }}
   template:
@@ -53,21 +59,53 @@ spec:
             - --replicas={{ $fullname }}-cluster:{{ include "bulkhead.port" $config.http.listen }}
             - --rates={{ join "," $rates }}
             - --seconds={{ $seconds }}
-            - --senders={{ $values.senders | default 24 }}
+            - --senders={{ $senders }}
+            - --pods={{ $pods }}
+            - --first-pod={{ $name }}:4400
+            - --index=$(INDEX)
             {{- with $values.destination }}
             - {{ printf "--destination=%s" . | quote }}
             {{- end }}
           env:
             - { name: POD_NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
+            - { name: INDEX, valueFrom: { fieldRef: { fieldPath: "metadata.labels['batch.kubernetes.io/job-completion-index']" } } }
           resources: {{ $values.resources | default (fromYaml `{ requests: { cpu: "1", memory: 256Mi }, limits: { memory: 1Gi } }`) | toJson }}
           securityContext:  {{- include "bulkhead.securityContext" $gateway | nindent 12 }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}
+  namespace: {{ $.Release.Namespace }}
+  labels:  {{- include "bulkhead.labels" $job | nindent 4 }}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector:
+    batch.kubernetes.io/job-completion-index: "0"
+    {{- include "bulkhead.selector" $job | nindent 4 }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ $fullname | trunc 45 | trimSuffix "-" }}-load-test-senders
+  namespace: {{ $.Release.Namespace }}
+  labels:  {{- include "bulkhead.labels" $job | nindent 4 }}
+spec:
+  podSelector:
+    matchLabels:  {{- include "bulkhead.selector" $job | nindent 6 }}
+  policyTypes: [ Ingress ]
+  ingress:
+    - from:
+        - podSelector:
+            matchLabels:  {{- include "bulkhead.selector" $job | nindent 14 }}
 {{- /* Without the replicas' own policy, this one would shut out every other sender. */}}
 {{- if .Values.gateway.networkPolicy.enabled }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: {{ $fullname }}-load-test
+  name: {{ $name }}
   namespace: {{ $.Release.Namespace }}
   labels:  {{- include "bulkhead.labels" $job | nindent 4 }}
 spec:
@@ -97,5 +135,7 @@ spec:
     - to:
         - podSelector:
             matchLabels:  {{- include "bulkhead.selector" $gateway | nindent 14 }}
+        - podSelector:
+            matchLabels:  {{- include "bulkhead.selector" $job | nindent 14 }}
 {{- end }}
 {{- end }}

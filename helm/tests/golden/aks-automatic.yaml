@@ -69,7 +69,9 @@ data:
         max_connection_age: 90s
         shutdown_delay: 5s
     scrape:
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
     storage:
       max: 9216MiB
       path: /var/lib/bulkhead
@@ -96,7 +98,9 @@ data:
     profiles:
       cpu: {}
     scrape:
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
     storage:
       max: 4GiB
       path: /var/lib/bulkhead
@@ -236,7 +240,9 @@ data:
     profiles:
       cpu: {}
     scrape:
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
     storage:
       max: 4GiB
       path: /var/lib/bulkhead
@@ -341,7 +347,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.6.0
       annotations:
-        checksum/config: 3b62123b25e5c881a8ce5ebe57cd971ed1f262058b1dbd5e90cb19f03f43d6f0
+        checksum/config: 8da062851abd95091ebe684e5d511c6e34efaf7831e1dc999f6b37664e6152eb
         bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead-collector
@@ -578,7 +584,9 @@ data:
         max_connection_age: 90s
         shutdown_delay: 5s
     scrape:
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
     storage:
       max: 9216MiB
       path: /var/lib/bulkhead
@@ -752,7 +760,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.6.0
       annotations:
-        checksum/config: 05cdc447ad7954507905c865560ca317c3f9367b5eb0997a9649ebe34f182ab4
+        checksum/config: 6605273122f88294718187a5a82fd4d411d65e0afea236764757f631918cd142
         bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead

@@ -133,7 +133,9 @@ data:
             role: node
           tls:
             insecure: true
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
     send:
       loki:
         logs:
@@ -183,7 +185,9 @@ data:
     profiles:
       cpu: {}
     scrape:
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
     send:
       loki:
         logs:
@@ -351,7 +355,9 @@ data:
     profiles:
       cpu: {}
     scrape:
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
     send:
       loki:
         logs:
@@ -470,7 +476,7 @@ spec:
         helm.sh/chart: bulkhead-0.6.0
         azure.workload.identity/use: "true"
       annotations:
-        checksum/config: b84a851ee2a8321bd98361b2a1af4fde71132091247d065e4f5c1f1566edf6d3
+        checksum/config: 97e88a85b7ad2197150acffbc024dd6a29d62441d6fe3e72a83dd46690a6ef1a
         azure.workload.identity/skip-containers: prepare;probe
         bulkhead/forwarder: "true"
     spec:
@@ -809,7 +815,9 @@ data:
             role: node
           tls:
             insecure: true
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
     send:
       loki:
         logs:
@@ -1094,7 +1102,7 @@ spec:
         helm.sh/chart: bulkhead-0.6.0
         azure.workload.identity/use: "true"
       annotations:
-        checksum/config: 35372761c39d76965e6ad3ed0ac16b4485354008ae4552df52c4ddfbb71cad7c
+        checksum/config: 0817027b7d334cce44f44c8610aba14785ef79324cef5ccd95dc14bb10dc5724
         bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead

@@ -73,7 +73,9 @@ data:
     scrape:
       annotated_pods:
         interval: 30s
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
       servicemonitors:
         interval: 30s
     send:
@@ -339,7 +341,9 @@ data:
     scrape:
       annotated_pods:
         interval: 30s
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
       servicemonitors:
         interval: 30s
     send:
@@ -561,7 +565,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.6.0
       annotations:
-        checksum/config: 9d39996a4dce976ca211973e00b31d1841891a3b8d91c03bceef7f08d2740d40
+        checksum/config: bc64bbfd2aab3438eb8ab5a9f55817d4abcb02a3d4fad3c71c2a8943323f95f7
         bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead

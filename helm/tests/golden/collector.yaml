@@ -48,7 +48,9 @@ data:
     profiles:
       cpu: {}
     scrape:
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
     storage:
       max: 4GiB
       path: /var/lib/bulkhead
@@ -170,7 +172,9 @@ data:
     profiles:
       cpu: {}
     scrape:
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
     storage:
       max: 4GiB
       path: /var/lib/bulkhead
@@ -275,7 +279,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.6.0
       annotations:
-        checksum/config: 4f200fdf24a29c4ce14640a1fa6c159b535aacb0bbe100d28171374100b631fb
+        checksum/config: 88f23ad564d200ab35c3a372d249b83727864e840323b6f78dbbc8fc02da79f0
         bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead-collector

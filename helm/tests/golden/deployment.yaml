@@ -70,7 +70,9 @@ data:
         max_connection_age: 90s
         shutdown_delay: 5s
     scrape:
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
     storage:
       ephemeral: true
       max: 450MiB
@@ -270,7 +272,9 @@ data:
         max_connection_age: 90s
         shutdown_delay: 5s
     scrape:
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
     storage:
       ephemeral: true
       max: 450MiB
@@ -494,7 +498,7 @@ spec:
         helm.sh/chart: bulkhead-0.6.0
         azure.workload.identity/use: "true"
       annotations:
-        checksum/config: a9221482c7f86153db671f81482beec6e7a4572d7ca5ba7e129df8bf25f07dcf
+        checksum/config: aaf238ab7c83f9105ff92cfd8ef5cd1cd0589051f9e4fff64e051d23e10b1826
         bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead

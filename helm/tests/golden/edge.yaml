@@ -76,7 +76,9 @@ data:
         max_connection_age: 90s
         shutdown_delay: 5s
     scrape:
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
       static:
         shop:
           labels:
@@ -297,7 +299,9 @@ data:
         max_connection_age: 90s
         shutdown_delay: 5s
     scrape:
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
       static:
         shop:
           labels:
@@ -505,7 +509,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.6.0
       annotations:
-        checksum/config: f804d30289db896966b1e40381c08e82311b1c9d06ba72a5d17695017b5f0cd8
+        checksum/config: 778161a311e4ca52769f76c00890c53011bf036847be6d37762972dc463ecd76
         bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead

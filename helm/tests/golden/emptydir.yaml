@@ -62,7 +62,9 @@ data:
         max_connection_age: 90s
         shutdown_delay: 5s
     scrape:
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
       static:
         shop:
           targets:
@@ -241,7 +243,9 @@ data:
         max_connection_age: 90s
         shutdown_delay: 5s
     scrape:
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
       static:
         shop:
           targets:
@@ -334,7 +338,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.6.0
       annotations:
-        checksum/config: 97074d281ab397faf46418a79e089b21108c70a204aeaf4c5ac954a55186fc0d
+        checksum/config: 62f833126939028d4317ef62c08955ade123742e40be5688819c01e32c4207c0
         bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead

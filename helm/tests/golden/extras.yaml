@@ -81,7 +81,9 @@ data:
         listen: 0.0.0.0:9201
         shutdown_delay: 5s
     scrape:
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
     storage:
       max: 9216MiB
       path: /var/lib/bulkhead
@@ -117,7 +119,9 @@ data:
         auth: none
         http: 0.0.0.0:4318
     scrape:
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
     storage:
       max: 4GiB
       path: /var/lib/bulkhead
@@ -269,7 +273,9 @@ data:
         auth: none
         http: 0.0.0.0:4318
     scrape:
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
     storage:
       max: 4GiB
       path: /var/lib/bulkhead
@@ -404,7 +410,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.6.0
       annotations:
-        checksum/config: 8a40518b5c82fa187886f0f9761dff4a3bf5815425894359b417ccee7734410a
+        checksum/config: 44771e9010881e3a184f013d6e40cab63ee9dfd34c620ce42669d99dc5766606
         bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead-collector
@@ -717,7 +723,9 @@ data:
         listen: 0.0.0.0:9201
         shutdown_delay: 5s
     scrape:
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
     storage:
       max: 9216MiB
       path: /var/lib/bulkhead
@@ -914,7 +922,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.6.0
       annotations:
-        checksum/config: 80a123eaa55351a00fd75d9bf16097ee4a27da1cd42f6e12d0997beb7acf2221
+        checksum/config: 4c2124a5c42fc09f8f3c34dedd9d33037f674acc4df60b563423287f78ff7a09
         bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead

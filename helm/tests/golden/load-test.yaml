@@ -67,7 +67,9 @@ data:
         max_connection_age: 90s
         shutdown_delay: 5s
     scrape:
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
     send:
       loki:
         logs:
@@ -294,7 +296,9 @@ data:
         max_connection_age: 90s
         shutdown_delay: 5s
     scrape:
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
     send:
       loki:
         logs:
@@ -498,7 +502,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.6.0
       annotations:
-        checksum/config: 7645ff4a67c36552ed5f20f25cb865f0239e043581a170c76e20ec674e7ce71d
+        checksum/config: 28e83aad895f69f622f762666520d6b2fec6eb9f3651ca0e3dd0ecfb25912d3c
         bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead
@@ -607,6 +611,9 @@ metadata:
     helm.sh/chart: bulkhead-0.6.0
 spec:
   backoffLimit: 0
+  completionMode: Indexed
+  completions: 3
+  parallelism: 3
   # After each step, its backlog gets as long again.
   activeDeadlineSeconds: 960
   template:
@@ -637,9 +644,13 @@ spec:
             - --rates=5k,1000000
             - --seconds=60
             - --senders=24
+            - --pods=3
+            - --first-pod=bulkhead-load-test:4400
+            - --index=$(INDEX)
             - "--destination=loki/logs"
           env:
             - { name: POD_NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
+            - { name: INDEX, valueFrom: { fieldRef: { fieldPath: "metadata.labels['batch.kubernetes.io/job-completion-index']" } } }
           resources: {"limits":{"memory":"1Gi"},"requests":{"cpu":"1","memory":"256Mi"}}
           securityContext:
             allowPrivilegeEscalation: false
@@ -652,6 +663,54 @@ spec:
             runAsUser: 473
             seccompProfile:
               type: RuntimeDefault
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: bulkhead-load-test
+  namespace: telemetry
+  labels:
+    app.kubernetes.io/name: bulkhead
+    app.kubernetes.io/instance: bulkhead
+    app.kubernetes.io/component: load-test
+    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: bulkhead-0.6.0
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector:
+    batch.kubernetes.io/job-completion-index: "0"
+    app.kubernetes.io/name: bulkhead
+    app.kubernetes.io/instance: bulkhead
+    app.kubernetes.io/component: load-test
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: bulkhead-load-test-senders
+  namespace: telemetry
+  labels:
+    app.kubernetes.io/name: bulkhead
+    app.kubernetes.io/instance: bulkhead
+    app.kubernetes.io/component: load-test
+    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: bulkhead-0.6.0
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: bulkhead
+      app.kubernetes.io/instance: bulkhead
+      app.kubernetes.io/component: load-test
+  policyTypes: [ Ingress ]
+  ingress:
+    - from:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: bulkhead
+              app.kubernetes.io/instance: bulkhead
+              app.kubernetes.io/component: load-test
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -708,3 +767,8 @@ spec:
               app.kubernetes.io/name: bulkhead
               app.kubernetes.io/instance: bulkhead
               app.kubernetes.io/component: gateway
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: bulkhead
+              app.kubernetes.io/instance: bulkhead
+              app.kubernetes.io/component: load-test

@@ -80,7 +80,9 @@ data:
       probes:
         namespaces:
         - shop
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
       servicemonitors:
         namespaces:
         - shop
@@ -326,7 +328,9 @@ data:
       probes:
         namespaces:
         - shop
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
       servicemonitors:
         namespaces:
         - shop
@@ -521,7 +525,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.6.0
       annotations:
-        checksum/config: dca73481f77a1cefca7f595aaf8b5e343b38eceb5faed54020a8d299ad153a89
+        checksum/config: bcd37dd51a3c775e922d0d001828d6b8b3aa7db867b2b0c2379d643887823f1e
         bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead

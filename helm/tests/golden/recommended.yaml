@@ -132,7 +132,9 @@ data:
             role: node
           tls:
             insecure: true
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
     send:
       loki:
         logs:
@@ -189,7 +191,9 @@ data:
     profiles:
       cpu: {}
     scrape:
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
     send:
       edge:
         gateway:
@@ -348,7 +352,9 @@ data:
     profiles:
       cpu: {}
     scrape:
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
     send:
       edge:
         gateway:
@@ -462,7 +468,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.6.0
       annotations:
-        checksum/config: 3963dfbeba96cd6a7bae33a700d53bd8a5d098822b8ea8d6ff28d4e4f2b99a93
+        checksum/config: ccd6783000a08bae811c7687053385da763716456399d8f5a0655ad8343aae8a
         bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead-collector
@@ -890,7 +896,9 @@ data:
             role: node
           tls:
             insecure: true
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
     send:
       loki:
         logs:
@@ -1116,7 +1124,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.6.0
       annotations:
-        checksum/config: 5e63f870297a688ae317e555e762726f6593d1a9f556a5f171e40456666851ad
+        checksum/config: 9e8966a56e7b63877c8dc7ddb29ddec59bd653f9a710d10f87b320f2159edb68
         bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead

@@ -77,7 +77,9 @@ data:
         max_connection_age: 90s
         shutdown_delay: 5s
     scrape:
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
     send:
       loki:
         logs:
@@ -133,7 +135,9 @@ data:
     profiles:
       cpu: {}
     scrape:
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
     send:
       loki:
         logs:
@@ -302,7 +306,9 @@ data:
     profiles:
       cpu: {}
     scrape:
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
     send:
       loki:
         logs:
@@ -431,7 +437,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.6.0
       annotations:
-        checksum/config: c351e816daedcac471332277d14b9e68889f8555791121fca42d7eb6581903e0
+        checksum/config: fa7361cee31811649f3f20700f106663e37c848a00e63eb89090201f44bc543e
         bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead-collector
@@ -708,7 +714,9 @@ data:
         max_connection_age: 90s
         shutdown_delay: 5s
     scrape:
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
     send:
       loki:
         logs:
@@ -923,7 +931,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.6.0
       annotations:
-        checksum/config: c62686b0ed5ec01b7e7c4584a506166e826165d34e8e9d15dd96b6420a6d87c0
+        checksum/config: bcc86b24a92640edacdad55129e84655fe65c743944e1f3518dc50a81dc8b2cd
         bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead

@@ -98,7 +98,9 @@ data:
           tcp: 0.0.0.0:1514
           udp: "off"
     scrape:
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
     send:
       loki:
         audit:
@@ -156,7 +158,9 @@ data:
     profiles:
       cpu: {}
     scrape:
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
     send:
       loki:
         audit:
@@ -325,7 +329,9 @@ data:
     profiles:
       cpu: {}
     scrape:
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
     send:
       loki:
         audit:
@@ -445,7 +451,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.6.0
       annotations:
-        checksum/config: c43d8c4af9055cdc6e7057ca0ebd433420ac259328f4731a8ebf4887d9c38cf3
+        checksum/config: c4bd1febc56c5cb6ad7ef950d2b314b9e0fe9fe741c8086f4f5c9756aa930ca2
         bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead-collector
@@ -774,7 +780,9 @@ data:
           tcp: 0.0.0.0:1514
           udp: "off"
     scrape:
-      self: {}
+      self:
+        labels:
+          namespace: telemetry
     send:
       loki:
         audit:
@@ -1019,7 +1027,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.6.0
       annotations:
-        checksum/config: 8ae40f9cc9b924698fb2e9c6e3f76b1a7f46a84447ec1dda3214bc81517d6d24
+        checksum/config: d07d2a4cd514942a082a338b133fe4e1f0a697db27b4fa06136a9d50bb2c01af
         bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead

@@ -5,7 +5,7 @@
 
 use crate::graph::{Destination, DestinationId, Graph, SourceId};
 use crate::read::features::kubernetes::pod_selection::PodSelection;
-use crate::report::{ItemStatus, Report};
+use crate::report::{Cost, ItemStatus, Report};
 use crate::source::Position;
 use crate::unit;
 use crate::value::{Body, Piece, Setting, Text, Value};
@@ -78,6 +78,8 @@ pub(crate) struct Conversion {
     pub(crate) kept: BTreeMap<String, ExportedSecret>,
     /// The secret files that have been assigned, each with its position in the old file.
     files: BTreeMap<String, Position>,
+    /// The IDs under which a whole section has been reported as lost.
+    lost_sections: BTreeSet<String>,
     /// The labels that stages give to lines.
     pub(crate) line_labels: BTreeSet<String>,
     /// Whether lines may have labels whose names the configuration does not show.
@@ -91,6 +93,8 @@ pub(crate) struct Conversion {
     pub(crate) exporter_ports: BTreeSet<usize>,
     /// The port of the old program's own metrics, if the gateway can take it over.
     pub(crate) own_port: Option<Text>,
+    /// The port at which the old program received profiles, which the port of OTLP over HTTP replaces.
+    pub(crate) profiles_port: Option<String>,
     /// The ID and the position of the first stage that makes metrics of lines.
     pub(crate) line_metrics: Option<(String, Position)>,
     /// The destination that the command line names.
@@ -149,7 +153,13 @@ impl Conversion {
     /// Reports a whole section as lost, with all its settings.
     pub(crate) fn lose(&mut self, part: SourceSection<'_>, what: impl Into<String>, fix: impl Into<String>) {
         part.body.mark_all_used();
+        self.lost_sections.insert(part.id.to_owned());
         self.lost(part, part.at, what, fix);
+    }
+
+    /// Returns the IDs of the parts of which nothing was converted.
+    pub(crate) fn lost_parts(&self) -> BTreeSet<String> {
+        &self.lost_sections - &self.report.of(ItemStatus::Kept).map(|item| item.part.clone()).collect()
     }
 
     /// Reports a whole section that had no effect in the old program.
@@ -174,6 +184,21 @@ impl Conversion {
 
     pub(crate) fn changed(&mut self, part: SourceSection<'_>, what: impl Into<String>, fix: impl Into<String>) {
         self.report.add(ItemStatus::Changed, part.at, part.id, what, fix);
+    }
+
+    pub(crate) fn costly(
+        &mut self,
+        cost: Cost,
+        part: SourceSection<'_>,
+        what: impl Into<String>,
+        fix: impl Into<String>,
+    ) {
+        self.report.add_costly(cost, part.at, part.id, what, fix);
+    }
+
+    /// Adds a remark that needs no decision to the table of parts.
+    pub(crate) fn detail(&mut self, part: SourceSection<'_>, what: impl Into<String>) {
+        self.report.add(ItemStatus::NotNeeded, part.at, part.id, what, "");
     }
 
     /// Reports that a section was converted to the path `became` of our configuration.

@@ -44,6 +44,8 @@ pub enum SourceFormat {
 pub struct Converted {
     /// The content of `gateway.yaml`.
     pub yaml: String,
+    /// A second file for the time in which the old program runs too, whose settings take precedence.
+    pub trial: String,
     /// The report on each component, in Markdown.
     pub report: String,
     /// The features that were not converted, one per line.
@@ -101,6 +103,7 @@ pub fn convert_with(
     let title = format!("Conversion report for {names}");
     Ok(Converted {
         yaml,
+        trial: lower::trial::write(&document),
         report: report.markdown(&files, &title),
         losses: report.lines(ItemStatus::Lost, &files),
         unverified: report.lines(ItemStatus::Unverified, &files),
@@ -115,6 +118,7 @@ fn convert_files(
 ) -> Result<(Map, Report), Vec<SyntaxError>> {
     let mut chosen = input::choose(files, from, inputs).map_err(|error| vec![error])?;
     let releases = std::mem::take(&mut chosen.releases);
+    let is_for_chart = chosen.values.is_some();
     let (mut document, mut report) = convert_chosen(files, chosen, surroundings)?;
 
     for release in releases {
@@ -122,6 +126,9 @@ fn convert_files(
         let (values, own_report) = convert_chosen(files, release, surroundings)?;
         report.join(own_report);
         chart::releases::join(&mut document, values, at, &mut report);
+    }
+    if is_for_chart {
+        chart::shared::move_destinations(&mut document);
     }
     Ok((document, report))
 }
@@ -141,6 +148,12 @@ fn convert_chosen(
     }
     conversion.send_to = send_to.map(str::to_owned);
     conversion.is_from_kubernetes = chosen.parts.iter().any(|part| part.wrapper.is_some());
+    let has_chart = matches!(chosen.program, Program::Alloy | Program::Promtail | Program::Otelcol);
+    if has_chart && conversion.is_from_kubernetes && chosen.values.is_none() {
+        let about = "The result is a `gateway.yaml`. For values of Bulkhead's chart, pass the values of the old \
+            release, or the ConfigMap together with the workload that mounts it and its Service:";
+        conversion.report.command(about, ["kubectl get configmap/NAME daemonset/NAME service/NAME -o yaml > old.yaml"]);
+    }
     let read_documents: fn(&mut Conversion, &[Document]) = match chosen.program {
         Program::Agent => agent::convert,
         Program::Prometheus => prometheus::convert,

@@ -1,7 +1,7 @@
 //! The report of a conversion.
 //!
 //! It follows the order of a move: what to check, the commands to run, and a table of all parts. Values that may be
-//! secret are never quoted.
+//! secret are never quoted. It has only what depends on the input; the guide has what is true of every conversion.
 
 use crate::source::{Files, Position};
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,9 +35,24 @@ impl ItemStatus {
     ];
 }
 
+/// What a change costs an operator who overlooks it, from the most to the least.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Cost {
+    /// Records may not arrive.
+    Missing,
+    /// The backends or the nodes store more.
+    Volume,
+    /// The new pods, or those who can reach them, may do more.
+    Access,
+    /// Something else needs a decision, such as a query that uses an old label.
+    Work,
+    Nothing,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Item {
     pub(crate) status: ItemStatus,
+    pub(crate) cost: Cost,
     pub(crate) at: Position,
     /// The ID of the component, such as `loki.write.default`.
     pub(crate) part: String,
@@ -64,7 +79,22 @@ impl Report {
         fix: impl Into<String>,
     ) {
         self.losses_reported += usize::from(status == ItemStatus::Lost);
-        self.items.insert(Item { status, at, part: part.to_owned(), what: what.into(), fix: fix.into() });
+        let fix = fix.into();
+        let cost = if status == ItemStatus::Changed && fix.is_empty() { Cost::Nothing } else { Cost::Work };
+        self.items.insert(Item { status, cost, at, part: part.to_owned(), what: what.into(), fix });
+    }
+
+    /// Adds a change that is listed before those which only need work.
+    pub(crate) fn add_costly(
+        &mut self,
+        cost: Cost,
+        at: Position,
+        part: &str,
+        what: impl Into<String>,
+        fix: impl Into<String>,
+    ) {
+        let status = ItemStatus::Changed;
+        self.items.insert(Item { status, cost, at, part: part.to_owned(), what: what.into(), fix: fix.into() });
     }
 
     /// Appends the lines of a command, or of a file that a command needs.
@@ -106,11 +136,7 @@ impl Report {
         let counts = ItemStatus::NAMES.map(|(status, name)| format!("{name}: {}", self.of(status).count()));
         let mut out = format!("# {}\n\n{}.\n\n## Check first\n", clean(title), counts.join(", "));
         let list = |status, heading: &str, about: &str| {
-            let item = |item: &Item| {
-                let fix = if item.fix.is_empty() { String::new() } else { format!("  *Do:* {}\n", clean(&item.fix)) };
-                format!("- `{}` ({}): {}\n{fix}", clean(&item.part), files.place(item.at), clean(&item.what))
-            };
-            let items: String = self.of(status).map(item).collect();
+            let items = self.list(status, files);
             if items.is_empty() { items } else { format!("\n{heading}{about}\n\n{items}") }
         };
         let lost = "The gateway does not do these things. Decide on each of them before you switch.";
@@ -118,8 +144,13 @@ impl Report {
             side, and compare their records before you switch.";
         let checks = list(ItemStatus::Lost, "### Lost\n\n", lost)
             + &list(ItemStatus::Unverified, "### Not verified\n\n", unverified)
-            + &list(ItemStatus::Changed, "### Changed\n\n", "These features work, but differently than before.");
+            + &list(
+                ItemStatus::Changed,
+                "### Changed\n\n",
+                "These work differently than before. The costliest are first.",
+            );
         out += if checks.is_empty() { "\nNothing was lost or changed.\n" } else { &checks };
+        out += "\nWhat changes with every conversion is in `docs/guides/converting.md#what-always-changes`.\n";
         out += "\n## Commands\n";
         out +=
             &list(ItemStatus::Secret, "", "Secrets were not copied. Create these files, readable only by their users.");
@@ -130,6 +161,25 @@ impl Report {
             }
         }
         out + "\n## All parts\n\n| part | line | result | details |\n|---|---|---|---|\n" + &self.rows(files)
+    }
+
+    /// Returns the items as a list in Markdown. Parts about which the same is said share an entry.
+    fn list(&self, status: ItemStatus, files: &Files) -> String {
+        let mut places: BTreeMap<(&str, &str), Vec<String>> = BTreeMap::new();
+        for item in self.of(status) {
+            let place = format!("`{}` ({})", clean(&item.part), files.place(item.at));
+            places.entry((&item.what, &item.fix)).or_default().push(place);
+        }
+
+        let mut out = String::new();
+        for Item { what, fix, .. } in self.of(status) {
+            let Some(places) = places.remove(&(what.as_str(), fix.as_str())) else { continue };
+            let _ = writeln!(out, "- {}: {}", places.join(", "), clean(what));
+            if !fix.is_empty() {
+                let _ = writeln!(out, "  *Do:* {}", clean(fix));
+            }
+        }
+        out
     }
 
     /// Returns one row for each part, in the order of the input. Its details omit what the lists above have.

@@ -131,6 +131,14 @@ impl Map {
         Some(line.value)
     }
 
+    /// Moves an entry to another map, with its comments.
+    pub(crate) fn move_to(&mut self, key: &str, other: &mut Map) {
+        if let Some(at) = self.index.get(key) {
+            *other.slot(key) = self.lines[*at].clone();
+            self.remove(key);
+        }
+    }
+
     /// Inserts all entries of another map, and merges the maps that both have.
     pub(crate) fn add(&mut self, other: &Map) {
         for line in &other.lines {

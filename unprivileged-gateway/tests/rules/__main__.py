@@ -40,6 +40,9 @@ def main() -> int:
             "check warns about labels of OTLP": partial(labels.check_warnings, bin_dir, root / "warnings"),
             "sample keeps histograms whole": partial(labels.check_sampled_histograms, bin_dir, root / "histograms"),
         }
+        for name, case in backlog.cases_of_other_stages().items():
+            tests[f"a new stage hides {name}"] = partial(backlog.check_other_stages, bin_dir, root / name, *case)
+        tests["stages keep the other layer"] = partial(labels.check_layers, bin_dir, root / "layers")
         hashing = [backlog.HASHING]
         for name, own, other in [("leaves", hashing, []), ("takes over", [], hashing), ("does both", hashing, hashing)]:
             test = partial(backlog.check_hand_over, bin_dir, root / f"member {name}", own, other)

@@ -15,7 +15,8 @@ from testkit.net import Json, Request, Response, free_address
 from testkit.process import run
 from testkit.programs import Gateway, write_json
 
-SECRET = "hunter2hunter2"
+# It has no repetition, which compression would hide from a search of the files.
+SECRET = "hunter2Zq7Wm4x"
 HASH = hashlib.sha256(SECRET.encode()).hexdigest()[:16]
 ALL_SIGNALS = ["logs", "traces", "metrics"]
 RETAIN = dict.fromkeys(ALL_SIGNALS, "1h")
@@ -154,6 +155,62 @@ def check_quarantine(bin_dir: Path, directory: Path) -> None:
         expect_equal("the replay", gateway.command("wal", "quarantine", "replay").returncode, 0)
         rig.wait_for_batch("before")
         rig.expect_hidden(HASHING)
+
+        expect(any(files_with_secret(directory / "data/quarantine")), "the quarantine never had the secret")
+        wait_for("the purge", partial(purges_all, gateway, "logs"))
+        expect_equal("the files with the secret", list(files_with_secret(directory / "data/quarantine")), [])
+
+
+def check_other_stages(bin_dir: Path, directory: Path, before: list[Json], after: list[Json], secret: str) -> None:
+    """The stages that a record has passed, or that are added together with the one that hides, do not keep a secret."""
+    with (
+        Outage(bin_dir, directory) as rig,
+        rig.running("off", process=before, send=rig.destinations(), scrape=None) as gateway,
+    ):
+        rig.status = 503
+        line = json.dumps({"msg": "stored", "password": secret})
+        rig.push({"namespace": "shop"}, line, {})
+        rig.send_otlp("logs", {"k8s.namespace.name": "shop"}, {"body": any_value(line)})
+        gateway.config["process"] = after
+        gateway.reload()
+        rig.status = 0
+        wait_for("the lines", lambda: len(rig.entries) == 2 and rig.has_arrived("stored", ["/v1/logs"]), 60)
+        expect_equal(
+            "the requests with the secret", [one.path for one in rig.pushes if secret.encode() in one.plain], []
+        )
+
+
+def cases_of_other_stages() -> dict[str, tuple[list[Json], list[Json], str]]:
+    def stage(name: str, **keys: Json) -> Json:
+        return {"name": name, "signal": "logs", **keys}
+
+    emails = stage("emails", redact={"line": ["email"], "with": "hash"})
+    parse = stage("parse", parse={"format": "json", "labels": {"pw": "password"}, "metadata": {"copy": "password"}})
+    of_shop = stage("hide", where={"namespace": "shop"}, redact={"password": ".+"})
+    removals = {
+        "line": "alloy_json",
+        "rename": {"namespace": "ns"},
+        "relabel": [{"action": "labeldrop", "regex": "n.*"}],
+    }
+    cases = {
+        "beside a hash": ([emails], [emails, HASHING], "0123456789abcdef"),
+        "in place of a hash": (
+            [emails],
+            [stage("cards", redact={"line": ["card"], "with": "hash"})],
+            "4111111111111111",
+        ),
+        "after parse": ([parse], [parse, DELETING], SECRET),
+        "after a new set": ([], [stage("set", set={"team": "a"}), of_shop | {"where": {"team": "a"}}], SECRET),
+        "with another group": (
+            [stage("hide", redact={"line": "(hunter)(\\w+)", "with": "$1$2"})],
+            [stage("hide", redact={"line": "(hunter)(\\w+)", "with": "$1"})],
+            SECRET,
+        ),
+    }
+    for action, settings in removals.items():
+        later = stage("later", **{action: settings})
+        cases[f"before {action}"] = ([later], [of_shop, later], SECRET)
+    return cases
 
 
 def has_quarantined(gateway: Gateway, destination: str, records: int) -> bool:

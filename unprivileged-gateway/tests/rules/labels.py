@@ -134,6 +134,20 @@ def check_labels(bin_dir: Path, directory: Path, seed: int) -> str:
     return f"{len(cases)} lists of stages"
 
 
+def check_layers(bin_dir: Path, directory: Path) -> None:
+    """A stage that writes an attribute of the record does not remove one of the resource."""
+    rules = [{"source_labels": ["k8s_pod_name"], "target_label": "pod"}, {"action": "labeldrop", "regex": "k8s_.*"}]
+    process = [
+        {"name": "rename", "signal": "logs", "rename": {"svc": "service.name"}},
+        {"name": "short", "signal": "logs", "relabel": rules},
+    ]
+    with Rig(bin_dir, directory) as rig, rig.running("off", process=process, send=rig.send):
+        record = {"body": any_value("line"), "attributes": attributes({"svc": "other"})}
+        rig.send_otlp("logs", {"service.name": "cart", "k8s.pod.name": "web-1"}, record)
+        wait_for("the line", lambda: rig.entries)
+    expect_equal("the labels", [rig.entries[0].labels.get(name) for name in ("service_name", "pod")], ["cart", "web-1"])
+
+
 def check_warnings(bin_dir: Path, directory: Path) -> None:
     """`gateway check` names the stages that now affect OTLP, and those whose change it cannot take."""
     keep = KNOWN_CASES[0][0]
@@ -141,11 +155,14 @@ def check_warnings(bin_dir: Path, directory: Path) -> None:
         {"name": "widened", "signal": "logs", **keep},
         {"name": "derived", "signal": ["metrics", "traces"], "set": {"job": "shop"}},
         {"name": "chosen", "signal": "logs", "where": {"source": "otlp"}, **keep},
+        {"name": "job", "signal": "logs", "relabel": [{"action": "drop", "source_labels": ["job"], "regex": "a"}]},
+        {"name": "long", "signal": "logs", "relabel": [{"action": "labeldrop", "regex": "k8s_.*"}]},
         {"name": "plain", "signal": "logs", "relabel": [{"action": "labeldrop", "regex": "team"}]},
     ]
     result = Gateway(bin_dir / "gateway", directory, process=process, local_view={}).command("check", "--offline")
     warnings = re.findall(r"warning: stage `(\w+)` (also finds|cannot change)", result.stdout + result.stderr)
-    expect_equal("the warnings", warnings, [("widened", "also finds"), ("derived", "cannot change")])
+    widened = [(name, "also finds") for name in ("widened", "job", "long")]
+    expect_equal("the warnings", warnings, [widened[0], ("derived", "cannot change"), *widened[1:]])
 
 
 def check_sampled_histograms(bin_dir: Path, directory: Path) -> None:

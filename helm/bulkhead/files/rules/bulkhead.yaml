@@ -46,7 +46,7 @@ groups:
           count by (cluster, namespace, job, cluster_name) (
             count by (sha256, cluster, namespace, job, cluster_name) (alloy_config_hash{cluster_name!=""})
           ) > 1
-        for: 5m
+        for: 10m
         labels: { severity: warning }
         annotations:
           summary: The members of {{ $labels.cluster_name }} run different configurations.
@@ -66,7 +66,7 @@ groups:
           max by (cluster, namespace, job, cluster_name) (bulkhead_cluster_targets)
           < sum by (cluster, namespace, job, cluster_name)
           (bulkhead_cluster_targets_owned and last_over_time(bulkhead_cluster_targets_owned[150s]))
-        for: 5m
+        for: 10m
         labels: { severity: warning }
         annotations:
           summary: Some targets of {{ $labels.cluster_name }} are scraped by more than one member.
@@ -350,7 +350,7 @@ groups:
           runbook: docs/runbook/ProfilePullsFailing.md
       - alert: CollectorDown
         expr: max by (cluster, namespace, job, node) (bulkhead_fleet_node_down) > 0
-        for: 5m
+        for: 10m
         labels: { severity: warning }
         annotations:
           summary: "The node agent of {{ $labels.node }} does not report, so its logs and profiles are not collected."

@@ -2,7 +2,8 @@
 
 A numbered record is a line or span that contains `record SOURCE NUMBER;`, or a sample of `numbered{source="SOURCE"}`.
 `GET /state` lists them with their labels and tenants, and counts those that have a secret. After `POST /down` every
-push gets 503, until `POST /up`. OTLP logs are discarded.
+push gets 503, until `POST /up`. OTLP logs are discarded, and spans may also come over gRPC. After `POST /limit/N`,
+Loki accepts N lines a second, and responds with 429 beyond that.
 
 After `POST /tokens/A,B`, a push needs one of these bearer tokens. A push below `/status/CODE/` always gets that status,
 and one below `/rejecting/` is rejected if it has a record of the source `keep-alive`.
@@ -13,9 +14,11 @@ import json
 import re
 import struct
 import threading
+import time
 from collections import Counter, defaultdict
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
+from grpc_server import serve_grpc
 from otlp import SECRET
 from wire import fields, read_text, unsnappy
 
@@ -39,6 +42,17 @@ accepted_tokens: list[str] = []
 tokens: dict[str, str] = {}
 
 
+class Limit:
+    """A push is accepted once the time for the lines of the earlier ones has passed, with a burst of two seconds."""
+
+    lines_per_second = float("inf")
+    free_at = 0.0
+
+    @classmethod
+    def take(cls, count: int) -> None:
+        cls.free_at = max(cls.free_at, time.monotonic() - 2) + count / cls.lines_per_second
+
+
 def keep_labels(key: str, labels: dict[str, str]) -> None:
     if labels not in label_sets[key]:
         label_sets[key].append(labels)
@@ -49,6 +63,7 @@ def pairs(message: bytes) -> dict[str, str]:
 
 
 def loki(name: str, body: bytes) -> None:
+    before = lines.total()
     for stream in fields(unsnappy(body), 1):
         labels = dict(re.findall(r'(\w+)="([^"]*)"', read_text(stream, 1)))
         for entry in fields(stream, 2):
@@ -59,6 +74,7 @@ def loki(name: str, body: bytes) -> None:
                 numbers[key].append(int(found[2]))
                 secrets[key] += SECRET.encode() in line
                 keep_labels(key, labels | {read_text(pair, 1): read_text(pair, 2) for pair in fields(entry, 3)})
+    Limit.take(lines.total() - before)
 
 
 def remote_write(name: str, body: bytes) -> None:
@@ -118,6 +134,8 @@ class Handler(BaseHTTPRequestHandler):
             is_down.set()
         elif self.path == "/up":
             is_down.clear()
+        elif self.path.startswith("/limit/"):
+            Limit.lines_per_second = float(self.path.removeprefix("/limit/"))
         elif self.path.startswith("/tokens/"):
             accepted_tokens[:] = self.path.removeprefix("/tokens/").split(",")
         elif self.path.startswith("/status/"):
@@ -131,6 +149,8 @@ class Handler(BaseHTTPRequestHandler):
         elif self.path != "/v1/logs":
             name, read = ROUTES[self.path.partition("?")[0]]
             with lock:
+                if read is loki and time.monotonic() < Limit.free_at:
+                    return self.respond(429, b"ingestion rate limit exceeded for user fake")
                 before = {key: len(known) for key, known in numbers.items()}
                 read(name, body)
                 for key, known in numbers.items():
@@ -151,5 +171,11 @@ class Handler(BaseHTTPRequestHandler):
         pass
 
 
+def spans(message: bytes) -> None:
+    with lock:
+        plain("tempo", message)
+
+
+serve_grpc(spans)
 ThreadingHTTPServer.request_queue_size = 128
 ThreadingHTTPServer(("", 8080), Handler).serve_forever()

@@ -7,19 +7,16 @@ record is a flat map. Its key `@to` is the first part of the host name that was 
 import gzip
 import json
 import re
-import struct
 import threading
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from socketserver import StreamRequestHandler, ThreadingTCPServer
 
+from grpc_server import serve_grpc
 from wire import fields, read_text, unsnappy
 
 Record = dict[str, str]
 # The gateways' own series are many, and are not decoded.
 SERIES = re.compile(rb"__name__\x12.(up|scrape_\w+|target_info|otel_scope_info|shop_\w+)[\x0a\x12]", re.S)
-DATA, HEADERS, SETTINGS, PING, WINDOW_UPDATE = 0, 1, 4, 6, 8
-END_STREAM, ACK, END_HEADERS = 1, 1, 4
 
 lock = threading.Lock()
 records: dict[str, Record] = {}
@@ -104,38 +101,5 @@ class Handler(BaseHTTPRequestHandler):
         pass
 
 
-class Grpc(StreamRequestHandler):
-    """As much of HTTP/2 as a unary call needs. The headers of a request are not decoded."""
-
-    def send(self, kind: int, flags: int, stream: int, payload: bytes = b"") -> None:
-        self.wfile.write(len(payload).to_bytes(3) + struct.pack(">BBI", kind, flags, stream) + payload)
-
-    def send_headers(self, flags: int, stream: int, *headers: tuple[bytes, bytes]) -> None:
-        literals = (bytes([0, len(name)]) + name + bytes([len(value)]) + value for name, value in headers)
-        self.send(HEADERS, END_HEADERS | flags, stream, b"".join(literals))
-
-    def respond(self, stream: int, message: bytes) -> None:
-        keep("grpc", spans(gzip.decompress(message[5:]) if message[0] else message[5:]))
-        self.send_headers(0, stream, (b":status", b"200"), (b"content-type", b"application/grpc"))
-        self.send(DATA, 0, stream, bytes(5))
-        self.send_headers(END_STREAM, stream, (b"grpc-status", b"0"))
-
-    def handle(self) -> None:
-        self.rfile.read(len("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"))
-        self.send(SETTINGS, 0, 0)
-        bodies: dict[int, bytes] = {}
-        while len(head := self.rfile.read(9)) == 9:
-            kind, flags, stream = struct.unpack(">BBI", head[3:])
-            payload = self.rfile.read(int.from_bytes(head[:3]))
-            if kind in (SETTINGS, PING) and not flags & ACK:
-                self.send(kind, ACK, 0, payload if kind == PING else b"")
-            elif kind == DATA:
-                bodies[stream] = bodies.get(stream, b"") + payload
-                for window in (0, stream) if payload else ():
-                    self.send(WINDOW_UPDATE, 0, window, len(payload).to_bytes(4))
-                if flags & END_STREAM:
-                    self.respond(stream, bodies.pop(stream))
-
-
-threading.Thread(target=ThreadingTCPServer(("", 4317), Grpc).serve_forever, daemon=True).start()
+serve_grpc(lambda message: keep("grpc", spans(message)))
 ThreadingHTTPServer(("", 8080), Handler).serve_forever()

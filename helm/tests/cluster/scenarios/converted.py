@@ -8,6 +8,7 @@ from copy import copy
 from pathlib import Path
 
 import alloy
+import documents
 from alerts import INTERVAL
 from alloy import Pod, Record
 from kube import wait_until_passes
@@ -24,19 +25,19 @@ BACKENDS = {
     "pyroscope": (4040, 8080),
     "tempo-distributor": (4317, 4317),
 }
-# The labels that a flow may add to Alloy's, each with the words by which the conversion report must announce it.
+# The labels that a flow may add to Alloy's, each with the words by which the report or the guide must announce it.
 REPORTED = {
     ("OTLP metrics", "instance"): "senders without `service.instance.id` get the label `instance`",
-    ("pod logs", "@metadata/k8s_node_name"): "also get the name of their node as structured metadata",
+    ("pod logs", "@metadata/k8s_node_name"): "gets the name of its node as structured metadata",
 }
 SECONDS = 150
 
 
-def create_backends(trial: Trial) -> None:
-    trial.create_pod("recorder", trial.container("recorder", "recorder.py"))
+def create_services(trial: Trial, pod: str) -> None:
+    """Leads the Services of all backends to one pod, and starts the target that the values name."""
     for name, (port, target) in BACKENDS.items():
         ports = [{"port": port, "targetPort": target}]
-        trial.create("Service", name, spec={"selector": {"app": "recorder"}, "ports": ports})
+        trial.create("Service", name, spec={"selector": {"app": pod}, "ports": ports})
     trial.create_pod("histograms", trial.container("main", "instrumented.py"))
     trial.create("Service", "histograms", spec={"selector": {"app": "histograms"}, "ports": [{"port": 8080}]})
 
@@ -136,11 +137,13 @@ def converted(trial: Trial) -> None:
     """Every record has exactly the labels that Alloy would give it, except for what the report announces."""
     trial.require_local("the values name the namespace monitoring, and change a kernel setting of the nodes")
     values, report = convert(trial)
+    report += documents.section("docs/guides/converting.md", "What always changes")
     for (flow, label), words in REPORTED.items():
         trial.check(words in report, f"the report does not announce `{label}` for {flow}")
 
     trial.create_namespace("monitoring", level="privileged")
-    create_backends(trial)
+    trial.create_pod("recorder", trial.container("recorder", "recorder.py"))
+    create_services(trial, "recorder")
     release = install(trial, values)
     ports = {port["port"] for port in trial.get("Service", "alloy")["spec"]["ports"]}
     trial.check(ports == {12345, 4317, 4318}, f"the Service alloy has the ports {ports}")

@@ -1,35 +1,39 @@
 """Follows the guide for Kubernetes from its second step to its end, with its values and commands as written.
 
-The images of the first step are already on the nodes. A chart without pods stands in for Alloy's, unless
-BULKHEAD_ALLOY_CHART names its directory. The alerts see only the series that arrive by remote write.
+The images of the first step are already on the nodes. The values are converted from those of the deployment's two
+releases, and are not edited. A chart with pods/old_collector.py stands in for Alloy's.
 """
 
+import json
 import os
 import re
+import shutil
+from copy import copy
 from pathlib import Path
 
 import documents
-from alerts import INTERVAL
-from kube import ROOT, wait_for
+from kube import ROOT, wait_for, wait_until_passes
 from release import Release
-from testkit.checks import expect
+from testkit.checks import Failed, expect
 from testkit.net import Json, fetch
-from traffic import Backend, Sender
+from traffic import Backend, Sender, Writer
 from trial import Trial, scenario
 
-ALLOY_VALUES = Path(__file__).parents[1] / "alloy-gateway.values.yaml"
-ALLOY_CHART = Path(os.environ.get("BULKHEAD_ALLOY_CHART", ALLOY_VALUES.with_name("old-chart")))
-INGRESS = "ingress: { enabled: true, className: nginx, host: alloy.example.org }"
+from scenarios.converted import VALUES, create_services
+
+OLD_RELEASES = dict(zip(["alloy", "alloy-collector"], VALUES))
+CHECKS_MAX = 8
 TIME = re.compile(r"^\S+Z ", re.M)
 
 
 class Reader:
-    """Runs the blocks of the guide in a directory that has the clone's `helm`, and notes their commands."""
+    """Runs the blocks of the guide in a directory with the clone's `helm` and `scripts`, and notes the commands."""
 
     def __init__(self, trial: Trial) -> None:
         self.trial = trial
         self.commands: set[str] = set()
-        (trial.directory / "helm").symlink_to(ROOT / "helm")
+        for name in "helm", "scripts":
+            (trial.directory / name).symlink_to(ROOT / name)
 
     def blocks(self, heading: str, language: str = "sh") -> list[str]:
         found = documents.FENCED.findall(documents.section(documents.GUIDE, heading))
@@ -43,36 +47,41 @@ class Reader:
         script = f"PATH={os.environ['BULKHEAD_BIN_DIR']}:$PATH TMPDIR=$PWD; export TMPDIR\n{block}"
         return self.trial.cluster.run("bash", "-euo", "pipefail", "-c", script, cwd=self.trial.directory)
 
+    def error_of(self, block: str) -> str:
+        """Runs a block that has to fail."""
+        try:
+            self.run(block)
+        except Failed as error:
+            return str(error)
+        raise Failed(f"these commands have succeeded: {block}")
+
 
 def install_alloy(trial: Trial) -> None:
     # Helm prefers this directory to a repository of that name.
-    (trial.directory / "grafana").mkdir()
-    (trial.directory / "grafana/alloy").symlink_to(ALLOY_CHART)
-    settings = f"serviceMonitor.interval={INTERVAL},controller.replicas=0,controller.autoscaling.enabled=false"
-    # Helm 3 has installed most releases of Alloy, and its fields conflict with a server-side apply.
-    flags = f"--values={ALLOY_VALUES}", f"--set={settings}", "--server-side=false"
-    trial.cluster.run("helm", "install", "alloy", ALLOY_CHART, "-n", trial.namespace, *flags)
-    trial.cleanup.callback(trial.cluster.run, "helm", "uninstall", "alloy", "-n", trial.namespace, "--ignore-not-found")
+    chart = shutil.copytree(Path(__file__).parents[1] / "old-chart", trial.directory / "grafana/alloy")
+    container = trial.container("alloy", "old_collector.py", ports=[{"name": "http-metrics", "containerPort": 12345}])
+    with (chart / "values.yaml").open("a") as defaults:
+        defaults.write(f"container: {json.dumps(container)}\n")
+
+    for release, values in OLD_RELEASES.items():
+        # Helm 3 has installed most releases of Alloy, and its fields conflict with a server-side apply.
+        flags = "-n", trial.namespace, f"--values={values}", "--server-side=false", "--wait"
+        trial.cluster.run("helm", "install", release, chart, *flags)
+        uninstall = "helm", "uninstall", release, "-n", trial.namespace, "--ignore-not-found"
+        trial.cleanup.callback(trial.cluster.run, *uninstall)
 
 
-def write_values(reader: Reader) -> Path:
-    """Tries both ways to the values, and keeps those that the guide prints."""
-    values, heading = reader.trial.directory / "my-values.yaml", "2. Write the values"
-    (conversion,) = reader.blocks(heading)
+def write_values(reader: Reader) -> None:
+    """The API server must accept the values that the guide prints, which the conversion then replaces."""
+    trial = reader.trial
+    for name, text in zip(["my-values.yaml", "trial.yaml"], reader.blocks("Without a conversion", "yaml"), strict=True):
+        (trial.directory / name).write_text(text)
+    reader.run(reader.blocks("3. Install the chart")[0].rstrip() + " --dry-run=server")
+
+    (conversion,) = reader.blocks("2. Write the values")
     reader.run(conversion)
-    expect("local_view: null" in values.read_text(), "the converted values lack the lines that the guide deletes")
-    expect("## Check first" in values.with_name("report.md").read_text(), "the report has no checks")
-
-    (text,) = reader.blocks(heading, "yaml")
-    text = re.sub(r"http://\S+/api/v1/write", reader.trial.alerts.only_receive(), text)
-    # The time of the alerts runs faster, so they need more frequent samples.
-    own = f"self: {{ interval: {INTERVAL} }}"
-    text = text.replace("scrape: {", f"scrape: {{ {own},").replace("gateway:\n", f"gateway:\n  {INGRESS}\n")
-    text += f"  config: {{ scrape: {{ {own} }} }}\nmonitoring: {{ enabled: true, interval: {INTERVAL} }}\n"
-    text = re.sub(r"[\w.-]+\.svc(:\d+)?", "backend.telemetry.svc:8080", text)
-    # The backend has no gRPC.
-    values.write_text(text.replace("tls: off", "tls: off, protocol: http"))
-    return values
+    checks = (trial.directory / "report.md").read_text().split("## Commands")[0].count("\n- ")
+    trial.check(0 < checks <= CHECKS_MAX, f"the report has {checks} items to check")
 
 
 def install(reader: Reader) -> None:
@@ -102,7 +111,7 @@ def follow_a_line(reader: Reader, backend: Backend) -> None:
     (session,) = reader.blocks(heading, "console")
     search, documented = session.removeprefix("$ ").split("\n", 1)
     wait_for("the pod's line", lambda: TIME.sub("", reader.run(token + search)) == TIME.sub("", documented))
-    expect("loki/logs" in reader.run(top), "`gateway top` does not list the destination")
+    expect("loki/default" in reader.run(top), "`gateway top` does not list the destination")
 
     # The backend keeps only numbered lines.
     reader.trial.create_pod("numbered", reader.trial.container("numbered", "-c", "print('record guide 0;')"))
@@ -121,39 +130,51 @@ def check_owner(trial: Trial, release: str, first: Json) -> None:
     expect(ingresses == [release], f"the Ingresses are {ingresses}")
 
 
-def switch_over(reader: Reader, backend: Backend, values: Path) -> None:
+def switch_over(reader: Reader, backend: Backend) -> None:
     trial = reader.trial
-    keep, patch, remove = reader.blocks("7. Switch the senders over")
+    keep, patch, remove, last_checks = reader.blocks("7. Switch the senders over")
     reader.run(keep + patch)
     sender = Sender(trial, backend)
-    # The guide has no Mimir, which the count of metrics expects.
-    sender.signals.remove("metrics")
-    # This job ends with the old release, which must not fire an alert.
-    wait_for("Alloy's monitor to find the replicas", lambda: trial.alerts.query('cluster_node_info{job="alloy"}'))
 
-    values.write_text(re.sub(r".*# only while Alloy.*\n", "", values.read_text()))
+    for release in OLD_RELEASES:
+        pod = trial.kubectl("get", "pods", "-l", f"app.kubernetes.io/instance={release}", "-o", "name").split()[-1]
+        pod = pod.removeprefix("pod/")
+        trial.call(pod, "POST", "/848")
+        expect(f"{pod} still has records" in reader.error_of(remove), f"the queue of {pod} is not named")
+        trial.call(pod, "POST", "/0")
+    expect("alloy-collector" in reader.error_of(last_checks), "the last check does not name the old releases")
+
     reader.run(remove)
     Release(trial).wait_for_replicas(2)
+    Release(trial).wait_for_collectors()
     sender.finish()
-    wait_for("the old job to end", lambda: not trial.alerts.query('cluster_node_info{job="alloy"}'))
+    writer = Writer(trial, "writer")
+    backend.count({"pod logs after the switch": {writer.key: writer.stop()}})
+    trial.check(not any("collector" in labels for labels in backend.labels(writer.key)), "the trial's label remains")
+    trial.check(not any(row.repeated for row in trial.rows), "records have arrived twice")
+    wait_until_passes("the last checks", lambda: expect(reader.run(last_checks), "nothing is printed"), 120)
     trial.problems += trial.alerts.problems()
 
 
 @scenario(alone=True)
 def guide(trial: Trial) -> None:
     trial.require_local("the commands name the namespace telemetry")
+    monitoring = copy(trial)
+    monitoring.create_namespace("monitoring")
+    backend = Backend(monitoring)
+    create_services(monitoring, "backend")
     trial.create_namespace("telemetry", level="baseline")
-    reader, backend = Reader(trial), Backend(trial)
+    reader = Reader(trial)
     install_alloy(trial)
     Release(trial).uninstall_at_the_end()
 
-    values = write_values(reader)
+    write_values(reader)
     service = trial.get("Service", "alloy")
     install(reader)
     check_owner(trial, "alloy", service)
     open_web_ui(reader)
     follow_a_line(reader, backend)
-    switch_over(reader, backend, values)
+    switch_over(reader, backend)
     check_owner(trial, "bulkhead", service)
 
     reader.run("".join(reader.blocks("Going back to Alloy")))

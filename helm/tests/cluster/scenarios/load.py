@@ -2,16 +2,18 @@
 
 import csv
 import json
+import re
 import subprocess
 from contextlib import suppress
 
 from kube import ROOT, wait_for
 from release import Release
 from testkit.checks import Failed, expect
-from traffic import Backend
+from traffic import Backend, Sender
 from trial import Row, Skipped, Trial, scenario
 
-RATES = ["500", "4000", "5000"]
+RATES = ["500", "2000", "3000"]
+LIMIT = 1000
 
 
 def publish_cpu_usage(trial: Trial, release: Release) -> None:
@@ -39,15 +41,15 @@ def load_test(trial: Trial) -> None:
     backend, release = Backend(trial), Release(trial)
     values = {
         "images": {"loadgen": {"tag": trial.settings.tag}},
-        "loadTest": {"senders": 8, "resources": {"requests": {"cpu": "100m"}}},
+        "loadTest": {"senders": 16, "resources": {"requests": {"cpu": "100m"}}},
         # The target is so low that an optimised gateway exceeds it too.
         "gateway": {"autoscaling": {"min": 1, "max": 1, "cpu": 5}},
     }
     release.install("alloy-gateway", values=values)
     release.wait_for_replicas(1)
 
-    def start(out: str, *flags: str) -> subprocess.Popen[bytes]:
-        command = [str(ROOT / "scripts/load-test-cluster.sh"), "bulkhead", trial.namespace, ",".join(RATES), "30", out]
+    def start(out: str, *flags: str, rates: str = ",".join(RATES)) -> subprocess.Popen[bytes]:
+        command = [str(ROOT / "scripts/load-test-cluster.sh"), "bulkhead", trial.namespace, rates, "30", out]
         with (trial.directory / "script.log").open("a") as log:
             script = subprocess.Popen(
                 [*command, *flags], cwd=trial.directory, env=trial.cluster.env, stdout=log, stderr=log
@@ -58,7 +60,7 @@ def load_test(trial: Trial) -> None:
     def check_end(script: subprocess.Popen[bytes], code: int) -> None:
         wait_for("the script to end", lambda: script.poll() is not None)
         expect(script.returncode == code, f"the script exited with {script.returncode}; see script.log")
-        left = trial.kubectl("get", "jobs,pods,networkpolicies", "-l", "app.kubernetes.io/component=load-test")
+        left = trial.kubectl("get", "jobs,pods,services,networkpolicies", "-l", "app.kubernetes.io/component=load-test")
         expect(not left, f"the script has left {left}")
 
     def table(name: str) -> list[dict[str, str]]:
@@ -85,7 +87,20 @@ def load_test(trial: Trial) -> None:
     trial.check(all(float(row["cores"]) and float(row["resident_mib"]) for row in rounds), "CPU or memory is missing")
     trial.check({row["rate"] for row in samples} == set(RATES), "a rate has no samples")
     trial.check([samples[0]["replicas"], samples[-1]["replicas"]] == ["1", "2"], "the samples lack the new replica")
-    trial.check("| 5,000 |" in (trial.directory / "whole/summary.md").read_text(), "the summary lacks the last rate")
+    trial.check("| 3,000 |" in (trial.directory / "whole/summary.md").read_text(), "the summary lacks the last rate")
+    received = [release.metric(pod, "bulkhead_accepted_records_total", "otlp", "logs") for pod in release.pods()]
+    trial.check(all(received), f"the replicas have received {received}")
+
+    # The test must end at the second rate, and an application must not notice it.
+    trial.call("backend", "POST", f"/limit/{LIMIT}")
+    application = Sender(trial, backend)
+    check_end(start("limited", rates=f"{LIMIT // 2},{LIMIT * 4},1M"), 0)
+    result = (trial.directory / "limited/summary.md").read_text().splitlines()[-1]
+    trial.notes.append(result)
+    found = re.fullmatch(r"The ceiling is 4,000 .* while it took ([\d,]+) a second\.", result)
+    trial.check(found and LIMIT / 2 < int(found[1].replace(",", "")) < LIMIT * 2, f"the result is: {result}")
+    application.finish()
+    arrived = backend.state()["lines"]["bulkhead-load-test"]
 
     script = start("interrupted")
     wait_for("more records", lambda: backend.state()["lines"]["bulkhead-load-test"] > arrived)

@@ -1,6 +1,7 @@
 """The API server is away, or a node is lost."""
 
 import json
+import time
 
 import network
 import teams
@@ -10,7 +11,11 @@ from testkit.net import Json
 from traffic import Backend, Sender, Writer
 from trial import Trial, scenario
 
+from scenarios import converted
+
 COLLECTORS = "daemonset/bulkhead-collector"
+OUTAGE_SECONDS = 180
+LOST_SECONDS_MAX = 2
 
 
 @scenario(alone=True)
@@ -125,3 +130,33 @@ def through_gateway(trial: Trial) -> None:
     teams.check_delivery(trial, backend, [writer.source])
     labels = json.dumps(backend.labels(writer.key))
     trial.check('"pod"' in labels and '"container"' not in labels, f"the lines have the labels {labels}")
+
+
+@scenario(alone=True)
+def converted_through_gateway(trial: Trial) -> None:
+    """With converted values and one more setting, a node that is lost in a long outage costs only its last lines."""
+    trial.require_local("it kills processes and deletes files on a node")
+    values, _ = converted.convert(trial)
+    trial.create_namespace("monitoring", level="privileged")
+    backend = Backend(trial, is_up=False)
+    converted.create_services(trial, "backend")
+    release = converted.install(trial, values, "collector.sendThroughGateway=true")
+    started, writer = time.monotonic(), Writer(trial, "writer")
+
+    def is_long() -> bool:
+        ages = (release.metric(pod, "bulkhead_backlog_seconds") for pod in release.pods())
+        return max(ages) > OUTAGE_SECONDS and time.monotonic() > started + OUTAGE_SECONDS
+
+    wait_for("a long outage", is_long, 2 * OUTAGE_SECONDS)
+    pod = next(pod for pod in release.pods("collector").values() if pod["spec"]["nodeName"] == writer.node)
+    release.signal(pod, "gateway", "SIGSTOP")
+    written = writer.stop()
+    lines_per_second = len(written) / (time.monotonic() - started)
+    lose_collector(trial, release, writer.node)
+
+    backend.start()
+    backend.count({"pod logs but the last": {writer.key: written[: -int(LOST_SECONDS_MAX * lines_per_second)]}})
+    arrived = backend.state()["numbers"][writer.key]
+    missing, repeated = len(set(written) - set(arrived)), len(arrived) - len(set(arrived))
+    trial.notes.append(f"{missing} of {len(written)} lines were lost, or {missing / lines_per_second:.1f} s")
+    trial.check(not repeated, f"{repeated} lines have arrived twice")

@@ -1,8 +1,9 @@
 //! Adds the commands that start the result to the report, and what the operator must know about the probe's access.
 
+use super::chart::SECRET;
 use crate::conversion::Conversion;
 use crate::graph::SourceKind;
-use crate::report::ItemStatus;
+use crate::report::{Cost, ItemStatus};
 use crate::value::Piece;
 use crate::yaml_output::Yaml;
 use std::collections::BTreeSet;
@@ -26,16 +27,20 @@ pub(super) fn write(conversion: &mut Conversion) {
         let about = "Give the gateway these variables, with the values that the old program had:";
         conversion.report.command(about, variables.iter().map(|name| format!("{name}=...")));
     }
+    if is_in_chart && conversion.has_secrets() {
+        let about = "Put the files that are listed above into a Secret, each under its own name:";
+        conversion.report.command(about, [format!("kubectl create secret generic {SECRET} --from-file=NAME=PATH ...")]);
+    }
     probe(conversion);
-    web_ui(conversion);
-    let report = &mut conversion.report;
     if is_in_chart {
         let install =
             "helm install bulkhead helm/bulkhead -n NAMESPACE --set global.imageRegistry=REGISTRY -f values.yaml";
-        let about = "Save the result as `values.yaml`, and install the chart in the namespace of the old release. For \
-            Bulkhead's alerts and dashboards, also set `rules.enabled` and `dashboards.enabled`.";
-        return report.command(about, [install]);
+        let about = "Save the result as `values.yaml`, and install the chart in the namespace of the old release. \
+            While that runs too, also pass the file that `--trial` writes.";
+        return conversion.report.command(about, [install]);
     }
+    web_ui(conversion);
+    let report = &mut conversion.report;
     report.command("Save the result as `gateway.yaml`, and check it:", ["gateway check -c gateway.yaml"]);
     report.command(
         "Start the gateway, after the old program has released any ports that both use:",
@@ -46,14 +51,6 @@ pub(super) fn write(conversion: &mut Conversion) {
 /// The result does only what the old program did, so it lacks the settings that most pages of the web UI need.
 fn web_ui(conversion: &mut Conversion) {
     let has_view = conversion.graph.local_view.is_some();
-    if conversion.is_in_chart() {
-        if !has_view {
-            let about = "To have Services and Metrics in the web UI, delete these lines from the result:";
-            conversion.report.command(about, ["local_view: null"]);
-        }
-        return;
-    }
-
     let retain = ["storage:", "  retain: { logs: 6h, traces: 6h, profiles: 6h }"];
     let view = (!has_view).then_some("local_view: {}");
     let about = "To have all pages of the web UI, and to search delivered records, merge this into the result:";
@@ -89,11 +86,6 @@ fn probe(conversion: &mut Conversion) {
     let flags: Vec<&str> = flags.filter(|flag| seen.insert(*flag)).collect();
     let flags = flags.join(" ");
     let reads_files = graph.sources.has_any(&[SourceKind::Pods, SourceKind::Files, SourceKind::Docker]);
-    if reads_files && !flags.contains("--start-at") {
-        let what = "the old read positions are not imported, so the first start sends the existing lines again";
-        let fix = "see \"Avoid sending old lines again\" in docs/guides/converting.md";
-        conversion.report.add(ItemStatus::Changed, Default::default(), "logs", what, fix);
-    }
     if conversion.is_in_chart() || graph.probe.is_none() {
         return;
     }
@@ -106,8 +98,11 @@ fn probe(conversion: &mut Conversion) {
         let what = "the probe gives up root, so it reads only files that the groups `root` and `adm` may read";
         let fix = "add a `--group` for each further group, and make private directories readable by one; the probe's \
             log names each file that it skips";
-        conversion.report.add(ItemStatus::Changed, Default::default(), "logs.files", what, fix);
+        conversion.report.add_costly(Cost::Missing, Default::default(), "logs.files", what, fix);
     }
-    let about = "Start the probe as root. GATEWAY_UID is the ID of the gateway's user.";
+    let mut about = "Start the probe as root. GATEWAY_UID is the ID of the gateway's user.".to_owned();
+    if reads_files && !flags.contains("--start-at") {
+        about += " Its first start sends the existing lines again, unless you add `--start-at`.";
+    }
     conversion.report.command(about, [format!("{command} {flags}")]);
 }

@@ -4,7 +4,6 @@ use crate::graph::{
     Action, Destination, DestinationKind, Graph, Section, Step, Test, as_label, exactly, parse_section,
 };
 use crate::yaml_output::{Map, Yaml};
-use model::aliases::ALIASES;
 
 const ORDER: [&str; 15] = [
     "storage",
@@ -103,20 +102,13 @@ pub(super) fn conditions(tests: &[Test]) -> Map {
     out
 }
 
-/// Whether `gateway check` asks for the sources of an action, if some have the form of OTLP.
+/// Whether `gateway check` may ask for the sources of an action, if some have the form of OTLP.
 fn is_about_origin(action: &Action) -> bool {
-    let changes_derived = ["job", "instance", "exporter"].iter().any(|name| action.may_change(name));
-    let is_short_name = |name: &str| ALIASES.iter().any(|(label, _)| *label == name);
-    let changes_short = ALIASES.iter().any(|(label, _)| action.may_change(label));
-    let reads_short = |rule: &Yaml| {
-        let Yaml::Map(keys) = rule else { return false };
-        let Some(Yaml::List(names)) = keys.get("source_labels") else { return false };
-        names.iter().any(|name| matches!(name, Yaml::Text(name) if is_short_name(name.opening())))
-    };
     match action {
-        Action::Set(..) | Action::Rename(..) | Action::DeleteOfSource(_) => changes_derived,
-        Action::Keep(_) | Action::Delete(_) | Action::Recase(..) => changes_derived || changes_short,
-        Action::Relabel(rules) => changes_derived || changes_short || rules.iter().any(reads_short),
+        Action::Set(..) | Action::Rename(..) | Action::DeleteOfSource(_) => {
+            ["job", "instance", "exporter", "service_name"].iter().any(|name| action.may_change(name))
+        }
+        Action::Keep(_) | Action::Delete(_) | Action::Recase(..) | Action::Relabel(_) => true,
         _ => false,
     }
 }

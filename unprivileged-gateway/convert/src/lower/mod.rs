@@ -11,6 +11,7 @@ mod labels;
 mod listeners;
 mod routes;
 mod tenants;
+pub(crate) mod trial;
 mod verify;
 
 use crate::graph::{DestinationKind, Flow, Graph, Signal, SourceId, SourceKind, SourceName};
@@ -18,7 +19,7 @@ use document::document;
 pub(crate) use verify::verified;
 
 use crate::conversion::{Conversion, SourceSection};
-use crate::report::ItemStatus;
+use crate::report::{Cost, ItemStatus};
 use crate::value::{Body, Text};
 use crate::yaml_output::{Map, Yaml};
 use std::collections::BTreeSet;
@@ -132,7 +133,7 @@ fn list_pod_attributes(conversion: &mut Conversion, is_in_chart: bool) {
         let what = "the chart lets the new pods list and watch the pods of all namespaces, which the old configuration \
             did not use";
         let fix = "if they must not, set `config.kubernetes: null`, and for the collector also `rbac.create: false`";
-        conversion.report.add(ItemStatus::Changed, Default::default(), "values", what, fix);
+        conversion.report.add_costly(Cost::Access, Default::default(), "values", what, fix);
     }
     if !graph.sources.has(SourceKind::Otlp) || graph.kubernetes.is_none() && !is_in_chart {
         return;

@@ -6,6 +6,7 @@
 use crate::conversion::{Conversion, SourceSection, slug};
 use crate::graph::{Destination, Filter, Flow, Graph, Kept, Signal, SourceName, Tests, any_of, merged};
 use crate::read::features::beside::LISTENER;
+use crate::report::Cost;
 use crate::value::Body;
 
 /// The maximum product of the numbers of sources and destinations, which bounds the size of the output.
@@ -67,7 +68,7 @@ pub(super) fn resolve(conversion: &mut Conversion) {
             let what = format!("it refused {}; they are now accepted, but reach no destination", flow.signal);
             let variable = format!("OTEL_{}_EXPORTER", flow.signal.word().to_uppercase());
             let fix = format!("set {variable}=none in senders that export them");
-            conversion.changed(SourceSection { id: &flow.id, at: flow.at, body: &body }, what, fix);
+            conversion.costly(Cost::Missing, SourceSection { id: &flow.id, at: flow.at, body: &body }, what, fix);
         }
     }
 }

@@ -158,6 +158,7 @@ pub(crate) fn job_defaults(conversion: &mut Conversion, global: SourceSection<'_
     conversion.put_duration(global, "scrape_interval", &mut common, "interval");
     conversion.put_duration(global, "scrape_timeout", &mut common, "timeout");
     scrape_job::put_names(conversion, global, &mut common);
+    scrape_job::put_histograms(conversion, global, &mut common);
     common
 }
 
@@ -296,6 +297,7 @@ pub(crate) fn remote_write(conversion: &mut Conversion, part: SourceSection<'_>,
     let native = conversion.flag(part, "send_native_histograms").unwrap_or(false);
     out.put("native_histograms", Yaml::word(native));
     out.add(external);
+    out.put("timeout", Yaml::word(access::LONG_TIMEOUT));
     access::put_destination(conversion, part, &mut out);
     let rules: Vec<SourceSection<'_>> = part.each("write_relabel_configs").collect();
     scrape_job::rules(conversion, &rules, &mut out, "write_relabel");

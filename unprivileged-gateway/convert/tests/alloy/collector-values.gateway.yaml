@@ -1,5 +1,20 @@
 # Converted from collector-values.yml
 
+send:
+  loki:
+    # loki.write.default
+    default:
+      url: "http://loki-gateway.monitoring.svc/loki/api/v1/push"
+      tenant: demo
+      external_labels:
+        cluster: demo
+      proxy: "off"
+  pyroscope:
+    # pyroscope.write.default
+    default:
+      url: "http://pyroscope.monitoring.svc:4040"
+      proxy: "off"
+
 collector:
   config:
     kubernetes: {}
@@ -39,21 +54,8 @@ collector:
             regex: ".+"
             action: keep
         window: 15s
-    send:
-      loki:
-        # loki.write.default
-        default:
-          url: "http://loki-gateway.monitoring.svc/loki/api/v1/push"
-          tenant: demo
-          external_labels:
-            cluster: demo
-      pyroscope:
-        # pyroscope.write.default
-        default:
-          url: "http://pyroscope.monitoring.svc:4040"
     scrape:
       self: null
-    local_view: null
   tolerations: []
 
 # the chart's other workload; pass the values of your other release too in order to configure it

@@ -56,7 +56,9 @@ send:
       tenant: demo
       external_labels:
         cluster: demo
+      proxy: "off"
   pyroscope:
     # pyroscope.write.default
     default:
       url: "http://pyroscope.monitoring.svc:4040"
+      proxy: "off"

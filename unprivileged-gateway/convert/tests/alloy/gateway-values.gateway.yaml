@@ -1,5 +1,50 @@
 # Converted from gateway-values.yml
 
+send:
+  otlp:
+    # otelcol.exporter.otlp.tempo
+    tempo:
+      endpoint: ${TEMPO_ENDPOINT:-tempo.monitoring.svc:4317}
+      signals: [ traces ]
+      tls: "off"
+  remote_write:
+    # prometheus.remote_write.default
+    prometheus:
+      url: "http://prometheus.monitoring.svc:9090/api/v1/write"
+      native_histograms: true
+      external_labels:
+        cluster: demo
+      timeout: 30s
+      proxy: "off"
+    # prometheus.remote_write.default
+    mimir:
+      url: "http://mimir-gateway.monitoring.svc/api/v1/push"
+      tenant: demo
+      native_histograms: true
+      external_labels:
+        cluster: demo
+      timeout: 30s
+      basic:
+        user: gateway
+        password_file: /etc/bulkhead/secrets/from-alloy/prometheus-remote_write-default-password
+      proxy: "off"
+  loki:
+    # loki.write.default
+    default:
+      url: "http://loki-gateway.monitoring.svc/loki/api/v1/push"
+      tenant: demo
+      # otelcol.exporter.loki.default: keeps its JSON format for OTLP logs; without this key, the line is the record's body
+      line: alloy_json
+      external_labels:
+        cluster: demo
+      attribute_labels: {}
+      proxy: "off"
+  pyroscope:
+    # pyroscope.write.default
+    default:
+      url: "http://pyroscope.monitoring.svc:4040"
+      proxy: "off"
+
 gateway:
   replicas: 2
   autoscaling:
@@ -32,19 +77,20 @@ gateway:
       otlp:
         grpc: "0.0.0.0:4317"
         http: "0.0.0.0:4318"
+        max_request: 20MiB
         # as before, any client that reaches these ports is admitted
         auth: none
     scrape:
       # prometheus.operator.servicemonitors.default
       servicemonitors:
         interval: 30s
-        native_histograms: true
         clustered: true
       kubernetes:
         # prometheus.scrape.annotated_pods
         annotated_pods:
           role: pod
           interval: 30s
+          native_histograms: false
           labels:
             job: prometheus.scrape.annotated_pods
           relabel:
@@ -117,45 +163,6 @@ gateway:
         signal: logs
         transform:
           - "set(log.attributes[\"loki.resource.labels\"], \"service.name, k8s.namespace.name, k8s.pod.name, k8s.container.name\") where log.attributes[\"loki.resource.labels\"] == nil"
-    send:
-      otlp:
-        # otelcol.exporter.otlp.tempo
-        tempo:
-          endpoint: ${TEMPO_ENDPOINT:-tempo.monitoring.svc:4317}
-          signals: [ traces ]
-          tls: "off"
-      remote_write:
-        # prometheus.remote_write.default
-        prometheus:
-          url: "http://prometheus.monitoring.svc:9090/api/v1/write"
-          native_histograms: true
-          external_labels:
-            cluster: demo
-        # prometheus.remote_write.default
-        mimir:
-          url: "http://mimir-gateway.monitoring.svc/api/v1/push"
-          tenant: demo
-          native_histograms: true
-          external_labels:
-            cluster: demo
-          basic:
-            user: gateway
-            password_file: /etc/bulkhead/secrets/from-alloy/prometheus-remote_write-default-password
-      loki:
-        # loki.write.default
-        default:
-          url: "http://loki-gateway.monitoring.svc/loki/api/v1/push"
-          tenant: demo
-          # otelcol.exporter.loki.default: keeps its JSON format for OTLP logs; without this key, the line is the record's body
-          line: alloy_json
-          external_labels:
-            cluster: demo
-          attribute_labels: {}
-      pyroscope:
-        # pyroscope.write.default
-        default:
-          url: "http://pyroscope.monitoring.svc:4040"
-    local_view: null
   resources:
     requests:
       cpu: 500m

@@ -16,6 +16,7 @@ receive:
   otlp:
     grpc: "0.0.0.0:4317"
     http: "0.0.0.0:4318"
+    max_request: 20MiB
     # as before, any client that reaches these ports is admitted
     auth: none
 
@@ -23,13 +24,13 @@ scrape:
   # prometheus.operator.servicemonitors.default
   servicemonitors:
     interval: 30s
-    native_histograms: true
     clustered: true
   kubernetes:
     # prometheus.scrape.annotated_pods
     annotated_pods:
       role: pod
       interval: 30s
+      native_histograms: false
       labels:
         job: prometheus.scrape.annotated_pods
       relabel:
@@ -118,6 +119,8 @@ send:
       native_histograms: true
       external_labels:
         cluster: demo
+      timeout: 30s
+      proxy: "off"
     # prometheus.remote_write.default
     mimir:
       url: "http://mimir-gateway.monitoring.svc/api/v1/push"
@@ -125,9 +128,11 @@ send:
       native_histograms: true
       external_labels:
         cluster: demo
+      timeout: 30s
       basic:
         user: gateway
         password_file: /etc/bulkhead/secrets/prometheus-remote_write-default-password
+      proxy: "off"
   loki:
     # loki.write.default
     default:
@@ -138,10 +143,12 @@ send:
       external_labels:
         cluster: demo
       attribute_labels: {}
+      proxy: "off"
   pyroscope:
     # pyroscope.write.default
     default:
       url: "http://pyroscope.monitoring.svc:4040"
+      proxy: "off"
 
 # until this is enabled and `join` lists the other members, every gateway scrapes every target
 cluster:

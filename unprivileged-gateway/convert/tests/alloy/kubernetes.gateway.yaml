@@ -50,6 +50,7 @@ scrape:
         - role: node
           label: kubernetes.io/os=linux
       interval: 1m
+      native_histograms: false
       clustered: false
       labels:
         job: prometheus.scrape.cluster
@@ -60,6 +61,7 @@ scrape:
       attach_metadata:
         node: true
       interval: 1m
+      native_histograms: false
       clustered: false
       labels:
         job: prometheus.scrape.cluster
@@ -76,6 +78,7 @@ scrape:
         auth:
           bearer_file: /run/secrets/inventory
       interval: 1m
+      native_histograms: false
       clustered: false
       labels:
         job: prometheus.scrape.cluster
@@ -84,18 +87,22 @@ scrape:
     namespaces: [ monitoring ]
     selector: "release=stack,team in (shop,billing),!legacy"
     interval: 1m
+    native_histograms: false
     clustered: false
   # prometheus.operator.podmonitors.all
   podmonitors:
     interval: 1m
+    native_histograms: false
     clustered: false
   # prometheus.operator.probes.all
   probes:
     interval: 1m
+    native_histograms: false
     clustered: false
   # prometheus.operator.scrapeconfigs.all
   scrapeconfigs:
     interval: 1m
+    native_histograms: false
     clustered: false
 
 send:
@@ -104,11 +111,13 @@ send:
     azure:
       url: "https://workspace.example.org/api/v1/write"
       native_histograms: false
+      timeout: 30s
       azuread:
         workload_identity:
           client_id: "00000000-0000-0000-0000-000000000000"
           tenant_id: example.org
         cloud: AzureGovernment
+      proxy: "off"
   loki:
     # loki.write.main
     main:
@@ -116,6 +125,7 @@ send:
       # otelcol.exporter.loki.default: keeps its JSON format for OTLP logs; without this key, the line is the record's body
       line: alloy_json
       attribute_labels: {}
+      proxy: "off"
   otlp:
     # otelcol.exporter.otlp.tempo
     tempo:

@@ -145,6 +145,7 @@ send:
             name: platform
         from: [ project ]
         default: platform
+      proxy: "off"
       where:
         source: "docker|events|syslog/network|syslog/network-2"
     # loki.write.audit
@@ -157,5 +158,6 @@ send:
             name: network
         from: [ sender_tenant ]
         default: audit
+      proxy: "off"
       where:
         source: "journal|journal/logins|loki|syslog/network|syslog/network-2"

@@ -39,6 +39,7 @@ scrape:
     shop:
       targets: [ shop:8080 ]
       interval: 1m
+      native_histograms: false
       clustered: false
       labels:
         job: prometheus.scrape.shop
@@ -46,6 +47,7 @@ scrape:
     till:
       targets: [ till:8080 ]
       interval: 1m
+      native_histograms: false
       clustered: false
       labels:
         job: prometheus.scrape.till
@@ -53,6 +55,7 @@ scrape:
     door:
       targets: [ door:8080 ]
       interval: 1m
+      native_histograms: false
       clustered: false
       labels:
         job: prometheus.scrape.door
@@ -63,6 +66,7 @@ process:
     signal: metrics
     where:
       job: "prometheus\\.scrape\\.shop|prometheus\\.scrape\\.till"
+      source: ".*"
     relabel:
       - source_labels: [ __name__ ]
         regex: "go_gc_.*"
@@ -154,6 +158,8 @@ process:
   # loki.process.pods
   - name: pods-9
     signal: logs
+    where:
+      source: ".*"
     relabel:
       - action: labeldrop
         regex: filename
@@ -165,6 +171,7 @@ send:
       url: "http://loki/loki/api/v1/push"
       external_labels:
         site: cellar
+      proxy: "off"
       where:
         source: pods
   otlp:
@@ -177,5 +184,7 @@ send:
     default:
       url: "http://prometheus:9090/api/v1/write"
       native_histograms: false
+      timeout: 30s
+      proxy: "off"
       where:
         source: scrape

@@ -147,7 +147,7 @@ fn the_report_has_the_checks_then_the_commands_then_the_table() {
         "    gateway check -c gateway.yaml\n",
         "    gateway run -c gateway.yaml\n",
         "## All parts",
-        "| `loki.source.file.a` | config.alloy:1 | changed | became `logs.files.a` |\n",
+        "| `loki.source.file.a` | config.alloy:1 | kept | became `logs.files.a` |\n",
         "| `loki.write.l` | config.alloy:9 | partly lost | became `send.loki.l` |\n",
     ];
     assert_in(&report, &in_order);
@@ -166,6 +166,9 @@ fn a_connection_without_a_test_is_reported_also_across_processors() {
     assert!(!found.contains("batch") && !found.contains("loki.write"), "{found}");
 
     assert_eq!(alloy(&collector(OTLP, "batch: {}", OUT, "")).unverified, [""; 0]);
-    let found = alloy(&collector(OTLP, "unknown: {}", OUT, "")).unverified.join("\n");
-    assert_in(&found, &["`receiver.otlp` to `processor.unknown`", "`processor.unknown` to `exporter.otlphttp`"]);
+    let found = alloy(&collector("journald: {}", "filter: {}", OUT, "")).unverified.join("\n");
+    assert_in(&found, &["`receiver.journald` to `processor.filter`", "`receiver.journald` to `exporter.otlphttp`"]);
+
+    let of_lost = alloy(&collector(OTLP, "unknown: {}", OUT, ""));
+    assert_eq!((of_lost.losses.len(), of_lost.unverified.len()), (1, 0));
 }

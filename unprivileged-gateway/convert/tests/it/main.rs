@@ -24,6 +24,7 @@ mod pod_logs;
 mod releases;
 mod routes;
 mod scraping;
+mod shape;
 mod sources;
 mod switching;
 

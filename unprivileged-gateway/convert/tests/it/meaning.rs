@@ -10,7 +10,12 @@ pub(crate) fn check(text: &str, yaml: &[&str], losses: &[&str]) -> String {
     let input = Input { name: "old/file".into(), text: text.into() };
     let done = convert_in("/etc".as_ref(), SourceFormat::Alloy, vec![input]).unwrap_or_else(|e| panic!("{e}"));
     let lines = done.yaml.lines().map(str::trim).filter(|line| !line.starts_with('#'));
-    let result = lines.collect::<Vec<_>>().join(" ").replace('"', "");
+    // Most destinations have these defaults of the old program, which only a few tests are about.
+    let is_noise = |line: &str| {
+        let key = line.split(' ').next().unwrap_or_default();
+        ["proxy: \"off\"", "timeout: 30s"].contains(&line) && !yaml.iter().any(|wanted| wanted.contains(key))
+    };
+    let result = lines.filter(|line| !is_noise(line)).collect::<Vec<_>>().join(" ").replace('"', "");
     assert_in(&result, yaml);
     assert_in(&done.losses.join("\n"), losses);
     assert_eq!(done.losses.len(), losses.len(), "{:#?}", done.losses);

@@ -47,9 +47,9 @@ fn used(module: &str) -> String {
 fn each_use_of_a_module_has_its_own_arguments_and_the_job_that_alloy_gave_it() {
     let search = format!("program \"search\" {{\naddress = \"s:80\"\nteam = \"find\"\npath = \"/m\"\n{TO}\n}}\n");
     let jobs = [
-        "cart-it: targets: [ cart:80 ] interval: 1m clustered: false \
+        "cart-it: targets: [ cart:80 ] interval: 1m native_histograms: false clustered: false \
          labels: job: program.cart/prometheus.scrape.it team: none",
-        "search-it: targets: [ s:80 ] interval: 1m path: /m",
+        "search-it: targets: [ s:80 ] interval: 1m native_histograms: false path: /m",
         "job: program.search/prometheus.scrape.it team: find",
     ];
     check(&(used("program") + &search + PROGRAM), &jobs, &[]);

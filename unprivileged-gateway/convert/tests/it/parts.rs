@@ -167,7 +167,10 @@ fn stages_of_one_branch_do_not_affect_other_branches() {
     let labels = beside_otlp("stage.label_drop {\nvalues = [\"pod\"]\n}", "loki.write.w.receiver");
     assert_in(
         &labels.yaml,
-        &["stream: \"stdout|stderr\"\n      source: \".*\"\n    relabel:\n      - action: labeldrop\n        regex: pod\n"],
+        &[
+            "stream: \"stdout|stderr\"\n      source: \".*\"\n    relabel:\n",
+            "      - action: labeldrop\n        regex: pod\n",
+        ],
     );
 }
 

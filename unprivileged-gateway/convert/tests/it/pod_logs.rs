@@ -22,7 +22,6 @@ fn labels_that_pod_logs_gain_are_reported() {
     let filename = "[ __meta_filepath ] target_label: filename replacement: /var/log/pods/$1";
     for text in [promtail("", &[], ""), alloy("file", "")] {
         check(&text, &["labels: [ stream ]", filename], &[]);
-        assert_in(&super::alloy(&text).report, &["the name of their node"]);
     }
 
     let filelog = collector("filelog: { include: [ /var/log/pods/*/*/*.log ] }", "", OUT, "");

@@ -143,7 +143,7 @@ fn a_load_balancer_is_kept_and_an_open_one_is_reported() {
 fn the_defaults_of_the_old_chart_are_written_out() {
     let scaled =
         |kind: &str| values(OTLP, "", &format!("controller: {{ type: {kind}, autoscaling: {{ enabled: true }} }}"));
-    check(&scaled("deployment"), &["min: 1 max: 5 cpu: 0 memory: 80"], &[]);
+    check(&scaled("deployment"), &["min: 2 max: 5 cpu: 0 memory: 80"], &[]);
     assert!(!check(&scaled("daemonset"), &[], &[]).contains("autoscaling"));
 
     let collector = "autoscaling: { enabled: true }\nalternateConfig: { \
@@ -202,7 +202,7 @@ spec: { selector: { app: a }, ports: [ { port: 12345 } ] }";
 #[test]
 fn new_ports_and_rights_are_reported() {
     let report = super::alloy(&values(OTLP, "mounts: { varlog: true }", "")).report;
-    assert_in(&report, &["ports of the receivers: 4317", "watch the pods", "lacked: writing to `/var/lib/bulkhead`"]);
+    assert_in(&report, &["ports of the receivers: 4317", "watch the pods", "disk in `/var/lib/bulkhead`"]);
 
     let keys = "extraPorts: [ { name: a, port: 4317 } ], securityContext: { capabilities: { drop: [ SETUID ] } }";
     let report = super::alloy(&values(OTLP, keys, "")).report;
@@ -217,8 +217,6 @@ fn pod_logs_are_still_read_on_nodes_with_docker() {
     assert!(!result.contains("extraVolume"), "{result}");
     assert_in(&super::alloy(promtail).report, &["lacked: CHOWN, SETGID, SETPCAP, SETUID"]);
 
-    let through_api = values(&format!("{}{LOKI}", super::switching::PODS), "", "");
-    assert_in(&super::alloy(&through_api).report, &["whose runtime is Docker"]);
     assert!(!check(&values(OTLP, "mounts: { dockercontainers: true }", ""), &[], &[]).contains("linkRoots"));
 }
 

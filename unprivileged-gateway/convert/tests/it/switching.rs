@@ -45,8 +45,12 @@ fn a_source_moves_to_the_workload_that_can_run_it() {
     for controller in ["daemonset", "deployment"] {
         let result = check(&values(controller, &format!("{PODS}{EVENTS}{LOKI}")), &[], &[]);
         let (gateway, collector) = result.split_once("collector:").unwrap();
-        assert!(gateway.contains("events:") && !gateway.contains("pods:") && gateway.contains("http://l/push"));
-        assert!(collector.contains("pods:") && !collector.contains(" events:") && collector.contains("http://l/push"));
+        assert!(gateway.contains("events:") && !gateway.contains("pods:"));
+        assert!(collector.contains("pods:") && !collector.contains(" events:"));
+        assert!(
+            result.trim_start().starts_with("send: loki: l: url: http://l/push")
+                && result.matches("send:").count() == 1
+        );
     }
     let journal = "loki.source.journal \"j\" { forward_to = [loki.write.l.receiver] }\n";
     check(&values("deployment", &format!("{journal}{LOKI}")), &[], &["`logs.journal` reads nothing"]);

@@ -45,9 +45,12 @@ send:
     default:
       url: "https://workspace.example.org/api/v1/write"
       native_histograms: false
+      timeout: 30s
       azuread:
         managed_identity:
           client_id: "00000000-0000-0000-0000-000000000000"
+      proxy: "off"
   loki:
     default:
       url: "http://loki.example.org/loki/api/v1/push"
+      proxy: "off"

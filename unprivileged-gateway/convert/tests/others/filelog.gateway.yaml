@@ -132,3 +132,4 @@ send:
       endpoint: "http://loki.example.org:3100/otlp"
       protocol: http
       signals: [ logs ]
+      timeout: 30s

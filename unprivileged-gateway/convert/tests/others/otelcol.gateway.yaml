@@ -14,6 +14,7 @@ receive:
   otlp:
     grpc: "0.0.0.0:4317"
     http: "127.0.0.1:4318"
+    max_request: 20MiB
     # as before, any client that reaches these ports is admitted
     auth: none
 
@@ -51,6 +52,7 @@ send:
       endpoint: "https://loki.example.org/otlp"
       protocol: http
       signals: [ logs ]
+      timeout: 30s
       basic:
         user: demo
         password: ${LOKI_PASSWORD}

@@ -83,6 +83,7 @@ process:
     signal: logs
     where:
       job: ledger
+      source: ".*"
     relabel:
       - source_labels: [ level ]
         target_label: level
@@ -164,3 +165,4 @@ send:
   loki:
     default:
       url: "http://loki.example.org:3100/loki/api/v1/push"
+      proxy: "off"

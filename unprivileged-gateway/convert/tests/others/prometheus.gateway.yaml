@@ -59,10 +59,12 @@ send:
       names: utf8
       external_labels:
         cluster: c1
+      timeout: 30s
       basic:
         user: demo
         password_file: /etc/bulkhead/secrets/remote_write-mimir-password
       tenant: demo
+      proxy: "off"
       write_relabel:
         - regex: replica
           action: labeldrop

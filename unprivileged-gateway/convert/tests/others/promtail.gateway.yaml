@@ -66,3 +66,4 @@ send:
       tenant: demo
       external_labels:
         cluster: c1
+      proxy: "off"

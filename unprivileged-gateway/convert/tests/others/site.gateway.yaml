@@ -14,6 +14,7 @@ receive:
   # receivers.otlp
   otlp:
     http: "0.0.0.0:4318"
+    max_request: 20MiB
     # as before, any client that reaches these ports is admitted
     auth: none
     tenant_header: X-Scope-OrgID
@@ -66,6 +67,7 @@ send:
       endpoint: "https://otlp.example.org"
       protocol: http
       signals: [ logs ]
+      timeout: 30s
       tenant:
         from: [ sender_tenant ]
         default: platform
@@ -76,6 +78,7 @@ send:
       endpoint: "https://audit.example.org"
       protocol: http
       signals: [ logs ]
+      timeout: 30s
       tenant: audit
       where:
         source: "journal|otlp|syslog/syslog"
@@ -84,6 +87,7 @@ send:
       endpoint: "https://otlp.example.org"
       protocol: http
       signals: [ traces ]
+      timeout: 30s
       tenant:
         from: [ sender_tenant ]
         default: platform

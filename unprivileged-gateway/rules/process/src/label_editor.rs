@@ -55,9 +55,16 @@ pub(crate) struct Label<'a> {
     in_loki: Option<&'a str>,
     pub(crate) is_removed: bool,
     pub(crate) has_new_value: bool,
+    /// Whether a rule has written it under its name in Loki, which is then its only name.
+    has_only_short_name: bool,
 }
 
-impl Label<'_> {
+impl<'a> Label<'a> {
+    fn new(layer: Layer, key: Cow<'a, str>, value: Cow<'a, str>) -> Label<'a> {
+        let [is_removed, has_new_value, has_only_short_name] = [false; 3];
+        Label { layer, old_key: None, key, value, in_loki: None, is_removed, has_new_value, has_only_short_name }
+    }
+
     pub(crate) fn has_changed(&self) -> bool {
         match &self.old_key {
             Some(old_key) => self.is_removed || self.has_new_value || *old_key != self.key,
@@ -111,7 +118,7 @@ impl<'a> LabelEditor<'a> {
     /// Adds a label that the record has. `in_loki` is the name of the label that Loki makes of it, if that differs.
     pub(crate) fn push(&mut self, layer: Layer, key: Cow<'a, str>, value: Cow<'a, str>, in_loki: Option<&'a str>) {
         let old_key = Some(key.clone());
-        self.labels.push(Label { layer, old_key, key, value, in_loki, is_removed: false, has_new_value: false });
+        self.labels.push(Label { old_key, in_loki, ..Label::new(layer, key, value) });
     }
 
     pub(crate) fn all(&self) -> &[Label<'a>] {
@@ -162,6 +169,7 @@ impl<'a> LabelEditor<'a> {
                 label.is_removed = true;
             } else {
                 label.set_value(value);
+                label.has_only_short_name |= label.in_loki == Some(&name.attribute);
                 is_shown |= label.is_shown_as(name);
             }
         }
@@ -173,7 +181,9 @@ impl<'a> LabelEditor<'a> {
     /// Removes the labels for which `is_removed` holds. It gets the key, and the name in Loki if that differs.
     pub(crate) fn remove(&mut self, is_removed: impl Fn(&str, Option<&str>) -> bool) {
         for label in &mut self.labels {
-            label.is_removed = label.is_removed || is_removed(&label.key, label.in_loki);
+            // Rules often copy `k8s_pod_name` to `pod`, and then drop `k8s_.*`.
+            let key = label.in_loki.filter(|_| label.has_only_short_name).unwrap_or(&label.key);
+            label.is_removed = label.is_removed || is_removed(key, label.in_loki);
         }
     }
 
@@ -205,11 +215,15 @@ impl<'a> LabelEditor<'a> {
             moves.extend(found.into_iter().map(|at| (at, new, self.new_key(at, new))));
         }
 
-        for at in 0..self.labels.len() {
+        for at in (0..self.labels.len()).filter(|at| moves.iter().all(|(moved, ..)| moved != at)) {
             let label = &self.labels[at];
             let has_new_name = |new: &WrittenName| self.is_named(label, new) || new.name.is_spelt(label.key.as_bytes());
-            if moves.iter().all(|(moved, ..)| *moved != at) && moves.iter().any(|(_, new, _)| has_new_name(new)) {
-                self.labels[at].is_removed = true;
+            let replacing = moves.iter().filter(|(_, new, _)| has_new_name(new));
+            let is_own = label.layer == Layer::Own;
+            // One in the same layer comes first.
+            let chosen = replacing.min_by_key(|(moved, ..)| (self.labels[*moved].layer == Layer::Own) != is_own);
+            if let Some((moved, new, _)) = chosen {
+                self.replace(at, *moved, new);
             }
         }
         for (at, _, key) in moves {
@@ -220,6 +234,24 @@ impl<'a> LabelEditor<'a> {
                 let value = label.value.to_string();
                 self.add(Layer::Source, &key, &value);
             }
+        }
+    }
+
+    /// Makes way for a label that is renamed to `name`. A source and a record do not remove each other's labels. If
+    /// theirs would hide the renamed one, it gets its value instead.
+    fn replace(&mut self, old: usize, moved: usize, name: &WrittenName) {
+        let [old_layer, moved_layer] = [old, moved].map(|at| self.labels[at].layer);
+        let is_in_other_layer = (old_layer == Layer::Own) != (moved_layer == Layer::Own) && old_layer != Layer::Derived;
+        if !is_in_other_layer || (self.form == Form::Line && old_layer == Layer::Own) {
+            self.labels[old].is_removed = true;
+            return;
+        }
+
+        let rank = |layer| self.rank_of_layer(layer, name.name.prefers_source());
+        let value = self.labels[moved].value.to_string();
+        if rank(old_layer) < rank(moved_layer) && !value.is_empty() {
+            self.labels[old].set_value(&value);
+            self.labels[moved].is_removed |= moved_layer == Layer::Own;
         }
     }
 
@@ -249,15 +281,7 @@ impl<'a> LabelEditor<'a> {
 
     fn add(&mut self, layer: Layer, key: &str, value: &str) {
         let [key, value] = [key, value].map(|text| Cow::Owned(text.to_owned()));
-        self.labels.push(Label {
-            layer,
-            old_key: None,
-            key,
-            value,
-            in_loki: None,
-            is_removed: false,
-            has_new_value: true,
-        });
+        self.labels.push(Label { has_new_value: true, ..Label::new(layer, key, value) });
     }
 
     fn key_for<'n>(&self, name: &'n WrittenName) -> &'n str {

@@ -3,22 +3,28 @@
 use crate::unit::{self, DurationText, PathText};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The collection interval of built-in metrics.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+const INTERVAL_DEFAULT: Duration = Duration::from_secs(15);
+
+/// The gateway's own metrics.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct ReadInterval {
+pub struct OwnMetrics {
     /// How often the metrics are collected, from 100ms to 1d. The first collection happens at startup.
     #[serde(with = "unit::duration")]
     #[schemars(with = "DurationText")]
     pub interval: Duration,
+    /// Labels for all series, other than `job` and `instance`. The Helm chart sets `namespace`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, String>,
 }
 
-impl Default for ReadInterval {
-    fn default() -> ReadInterval {
-        ReadInterval { interval: Duration::from_secs(15) }
+impl Default for OwnMetrics {
+    fn default() -> OwnMetrics {
+        OwnMetrics { interval: INTERVAL_DEFAULT, labels: BTreeMap::new() }
     }
 }
 
@@ -56,7 +62,7 @@ pub struct HostMetrics {
 impl Default for HostMetrics {
     fn default() -> HostMetrics {
         HostMetrics {
-            interval: ReadInterval::default().interval,
+            interval: INTERVAL_DEFAULT,
             job: "host".to_owned(),
             proc: "/proc".into(),
             sys: "/sys".into(),

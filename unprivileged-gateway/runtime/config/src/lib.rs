@@ -119,7 +119,7 @@ pub use suggest::nearest;
 pub use tail_sampling::TailSampling;
 
 pub use environment::{Environment, FakeEnvironment, SystemEnvironment};
-pub use host_metrics::{ContainerMetrics, HostMetrics, ReadInterval};
+pub use host_metrics::{ContainerMetrics, HostMetrics, OwnMetrics};
 pub use known_secrets::PARAMETER_LABEL_PREFIX;
 pub use memory::{BUDGET_BYTES_DEFAULT, Memory};
 pub use oauth2::OAuth2;

@@ -1,7 +1,7 @@
 //! Settings of local sources: the probe, log files, and the host's metrics.
 
 use crate::Relabel;
-use crate::host_metrics::{ContainerMetrics, HostMetrics, ReadInterval};
+use crate::host_metrics::{ContainerMetrics, HostMetrics, OwnMetrics};
 use crate::kubernetes::{AnnotatedPods, Monitors};
 use crate::node_logs::{Docker, Events, Journal, JournalSource};
 use crate::parse::Parse;
@@ -177,7 +177,7 @@ impl LogFiles {
 pub struct Scrape {
     /// Collect the gateway's own metrics, as served at `/metrics`, with the label `job="bulkhead"`.
     #[serde(rename = "self", skip_serializing_if = "Option::is_none")]
-    pub own: Option<ReadInterval>,
+    pub own: Option<OwnMetrics>,
     /// Collect this host's CPU, memory, disk, network and pressure metrics, with node-exporter's names.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub host: Option<HostMetrics>,

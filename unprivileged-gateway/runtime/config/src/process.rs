@@ -453,10 +453,13 @@ impl Stage {
 
     /// Returns a stage that hides only the things whose fingerprints are wanted, unless there are none.
     pub fn hiding_only(&self, is_wanted: &mut dyn FnMut(u32) -> bool) -> Option<Stage> {
+        // A replacement that repeats a group decides what stays visible.
+        let with = self.redact.as_ref().and_then(|redact| redact.get(WITH));
+        let with = with.filter(|with| matches!(with, Redacted::Text(text) if text.contains('$')));
         let mut keeps = |thing: [&str; 3]| {
-            let text = serde_json::to_vec(&(thing, &self.chosen)).unwrap_or_default();
-            // The fingerprint 0 has a meaning of its own.
-            is_wanted((xxhash_rust::xxh3::xxh3_64(&text) as u32).max(1))
+            let text = serde_json::to_vec(&(thing, &self.chosen, with)).unwrap_or_default();
+            // The fingerprints 0 and 1 have meanings of their own.
+            is_wanted((xxhash_rust::xxh3::xxh3_64(&text) as u32).max(2))
         };
         let mut stage = self.clone();
         if let Some(names) = &mut stage.delete {

@@ -66,7 +66,7 @@ pub fn add_components(all: &mut Components, config: &Config, services: &ScrapeSe
             instance: config.node.name.clone(),
             host: scrape.host.clone(),
             containers: scrape.containers.clone(),
-            own: scrape.own.map(|own| own.interval),
+            own: scrape.own.clone(),
             is_member: config.cluster.as_ref().is_some_and(|cluster| cluster.enabled),
         };
         all.add((local.host.is_some() || local.containers.is_some() || local.own.is_some()).then_some(local), services);
@@ -100,7 +100,7 @@ struct LocalMetrics {
     instance: String,
     host: Option<config::HostMetrics>,
     containers: Option<config::ContainerMetrics>,
-    own: Option<Duration>,
+    own: Option<config::OwnMetrics>,
     is_member: bool,
 }
 
@@ -122,8 +122,8 @@ impl Component for LocalMetrics {
             let known = services.containers.clone();
             targets.push((settings.interval, Arc::new(Containers::new(settings, known))));
         }
-        if let Some(interval) = self.own {
-            targets.push((interval, Arc::new(SelfMetrics::new(telemetry.clone(), services.status.clone()))));
+        if let Some(config::OwnMetrics { interval, labels }) = self.own.clone() {
+            targets.push((interval, Arc::new(SelfMetrics::new(telemetry.clone(), services.status.clone(), labels))));
         }
         let mut tasks = Vec::new();
         for (interval, target) in targets {

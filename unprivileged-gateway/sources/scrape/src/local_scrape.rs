@@ -28,6 +28,10 @@ const LAST_SYNC_TIMEOUT: Duration = Duration::from_secs(1);
 pub trait LocalTarget: Send + Sync + 'static {
     /// Returns the value of the `job` label.
     fn job(&self) -> &str;
+    /// Returns the labels that its series get beside `job` and `instance`.
+    fn labels(&self) -> Vec<(&str, &str)> {
+        Vec::new()
+    }
     fn source(&self) -> Source;
     /// Writes all samples with the timestamp `at_ms` (Unix milliseconds). It may block. If it fails, `up` is 0.
     fn read(&self, writer: &mut SeriesWriter, at_ms: i64) -> Result<(), LocalReadError>;
@@ -171,7 +175,8 @@ struct Scraped {
 fn scrape(target: &dyn LocalTarget, instance: &str, before: &PreviousScrape, at_ns: u64) -> Scraped {
     let at_ms = i64::try_from(at_ns / 1_000_000).unwrap_or(i64::MAX);
     let begun = Instant::now();
-    let new = || SeriesWriter::new(&[("job", target.job()), ("instance", instance)]);
+    let labels = [vec![("job", target.job()), ("instance", instance)], target.labels()].concat();
+    let new = || SeriesWriter::new(&labels);
     let mut writer = new();
     let read = target.read(&mut writer, at_ms);
     if let Err(why) = &read {

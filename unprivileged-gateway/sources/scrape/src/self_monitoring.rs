@@ -7,6 +7,7 @@ use crate::local_scrape::LocalReadError;
 use metrics::exposition::ParseError;
 use metrics::exposition::text::{Line, Lines};
 use metrics::series::SeriesWriter;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use telemetry::source::Source;
 use telemetry::{Format, StatusSource, Telemetry};
@@ -15,17 +16,23 @@ use telemetry::{Format, StatusSource, Telemetry};
 pub struct SelfMetrics {
     telemetry: Telemetry,
     status: Arc<dyn StatusSource>,
+    labels: BTreeMap<String, String>,
 }
 
 impl SelfMetrics {
-    pub fn new(telemetry: Telemetry, status: Arc<dyn StatusSource>) -> SelfMetrics {
-        SelfMetrics { telemetry, status }
+    pub fn new(telemetry: Telemetry, status: Arc<dyn StatusSource>, labels: BTreeMap<String, String>) -> SelfMetrics {
+        SelfMetrics { telemetry, status, labels }
     }
 }
 
 impl LocalTarget for SelfMetrics {
     fn job(&self) -> &str {
         "bulkhead"
+    }
+
+    fn labels(&self) -> Vec<(&str, &str)> {
+        let with_value = self.labels.iter().filter(|(_, value)| !value.is_empty());
+        with_value.map(|(name, value)| (name.as_str(), value.as_str())).collect()
     }
 
     fn source(&self) -> Source {
@@ -84,7 +91,7 @@ mod tests {
         let printed = telemetry.exposition(Format::Classic, &StatusSnapshot::default()).unwrap();
         let printed = String::from_utf8(printed).unwrap();
         let mut writer = SeriesWriter::new(&[("job", "bulkhead"), ("instance", "n1")]);
-        SelfMetrics::new(telemetry, Arc::new(Nothing)).read(&mut writer, 7).unwrap();
+        SelfMetrics::new(telemetry, Arc::new(Nothing), BTreeMap::new()).read(&mut writer, 7).unwrap();
         assert_eq!(writer.cut(), 0);
         let lines = printed.lines().filter(|line| !line.starts_with('#')).count();
         assert_eq!(writer.samples() as usize, lines);

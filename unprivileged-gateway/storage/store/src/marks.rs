@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 
 /// A mark has this fingerprint if any of its stages hashes.
 pub(crate) const HASHED: u32 = 0;
+/// No stage has this fingerprint. It marks a frame of which some records may have passed more than the mark says.
+pub(crate) const MIXED: u32 = 1;
 
 /// The sorted mark of each signal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

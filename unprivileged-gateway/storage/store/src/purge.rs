@@ -1,23 +1,52 @@
 //! `gateway wal purge`: deletes the delivered records of a signal before their time.
 //!
 //! Only whole segments are deleted, so a delivered record stays while a destination needs a later one of its segment.
+//! The counts are those of the records that were stored before the purge began.
 
+use crate::incoming::Refusal;
 use crate::{Role, Storage};
 use api::PurgedRecords;
 use model::signal::Signal;
+use std::time::{Duration, Instant};
 use telemetry::now_ns;
-use wal::{CommitFailed, Log, SegmentInfo};
+use wal::{CommitFailed, DestinationId, Log, SegmentInfo};
+
+/// The time for which a purge waits until the newest records are delivered.
+const DELIVERY_WAIT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+#[derive(Debug, thiserror::Error)]
+pub enum PurgeError {
+    #[error(transparent)]
+    Wal(#[from] CommitFailed),
+    #[error("cannot erase the resolved items of the quarantine: {0}")]
+    Quarantine(Refusal),
+}
 
 impl Storage {
-    /// Deletes the records, or without `is_confirmed` only counts them. It blocks on the disk.
-    pub fn purge(&self, signal: Signal, is_confirmed: bool) -> Result<PurgedRecords, CommitFailed> {
+    /// Deletes the records, or without `is_confirmed` only counts them. It blocks on the disk and on the destinations.
+    pub fn purge(&self, signal: Signal, is_confirmed: bool) -> Result<PurgedRecords, PurgeError> {
+        let shards = self.store.shards(signal);
+        let segments = Vec::from_iter(shards.iter().map(|shard| shard.log.segments()));
         if is_confirmed {
+            self.store.quarantine().erase_resolved().map_err(PurgeError::Quarantine)?;
+            let mut ends = Vec::new();
+            for shard in shards.iter() {
+                // Later records must not share a segment with these.
+                shard.log.roll(now_ns())?;
+                ends.push((&shard.log, shard.log.end().0));
+            }
+            let deadline = Instant::now() + DELIVERY_WAIT;
+            while ends.iter().any(|(log, end)| !behind(log, *end).is_empty()) && Instant::now() < deadline {
+                std::thread::sleep(POLL_INTERVAL);
+            }
             // The derived metrics keep the frames that follow their checkpoint.
             self.derived.save();
         }
+
         let mut purged = PurgedRecords::default();
-        for shard in self.store.shards(signal) {
-            purge_log(&shard.log, is_confirmed, &mut purged)?;
+        for (shard, segments) in shards.iter().zip(&segments) {
+            purge_log(&shard.log, segments, is_confirmed, &mut purged)?;
         }
         purged.needed_by.sort();
         purged.needed_by.dedup();
@@ -25,17 +54,27 @@ impl Storage {
     }
 }
 
-fn purge_log(log: &Log, is_confirmed: bool, purged: &mut PurgedRecords) -> Result<(), CommitFailed> {
-    let segments = log.segments();
-    let mut destinations = log.stats().destinations;
-    destinations.retain(|destination| Role::of(&destination.id) != Role::View);
-    let mut first_kept = destinations.iter().map(|destination| destination.cursor.seq).min().unwrap_or(u64::MAX);
+/// Returns the destinations that need a frame before `end`, each with the first such frame.
+fn behind(log: &Log, end: u64) -> Vec<(DestinationId, u64)> {
+    let mut all = log.stats().destinations;
+    all.retain(|destination| Role::of(&destination.id) != Role::View && destination.cursor.seq < end);
+    all.into_iter().map(|destination| (destination.id, destination.cursor.seq)).collect()
+}
+
+fn purge_log(
+    log: &Log,
+    segments: &[SegmentInfo],
+    is_confirmed: bool,
+    purged: &mut PurgedRecords,
+) -> Result<(), CommitFailed> {
+    let destinations = behind(log, u64::MAX);
+    let mut first_kept = destinations.iter().map(|(_, seq)| *seq).min().unwrap_or(u64::MAX);
     if is_confirmed {
         log.purge(now_ns())?;
         first_kept = log.segments().first().map_or(u64::MAX, |segment| segment.seqs.start);
     }
 
-    for SegmentInfo { seqs, items, offsets, .. } in &segments {
+    for SegmentInfo { seqs, items, offsets, .. } in segments {
         if seqs.end <= first_kept {
             purged.records += items.end - items.start;
             purged.bytes += offsets.end - offsets.start;
@@ -44,7 +83,6 @@ fn purge_log(log: &Log, is_confirmed: bool, purged: &mut PurgedRecords) -> Resul
         }
     }
     let end = segments.last().filter(|segment| segment.seqs.end > first_kept).map_or(0, |segment| segment.seqs.end);
-    let behind = destinations.iter().filter(|destination| destination.cursor.seq < end);
-    purged.needed_by.extend(behind.map(|destination| destination.id.to_string()));
+    purged.needed_by.extend(destinations.iter().filter(|(_, seq)| *seq < end).map(|(id, _)| id.to_string()));
     Ok(())
 }

@@ -20,8 +20,8 @@ use std::io::{self, Write};
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -71,23 +71,31 @@ pub struct Options {
 
 /// The acknowledgements of a run in progress.
 #[derive(Debug)]
-pub struct Live(Mutex<(u64, Histogram<u64>)>);
+pub struct Live {
+    acked: Mutex<(u64, Histogram<u64>)>,
+    has_refusal: AtomicBool,
+}
 
 impl Live {
     pub fn new() -> io::Result<Live> {
-        Ok(Live(Mutex::new((0, histogram()?))))
+        Ok(Live { acked: Mutex::new((0, histogram()?)), has_refusal: AtomicBool::new(false) })
     }
 
     /// Returns the number of acknowledged records and their latency since the last call.
     pub fn take(&self) -> (u64, Latency) {
-        let (records, latencies) = &mut *self.0.lock();
+        let (records, latencies) = &mut *self.acked.lock();
         let latency = Latency::of(latencies);
         latencies.reset();
         (std::mem::take(records), latency)
     }
 
+    /// Returns whether the receiver has refused a request.
+    pub fn has_refusal(&self) -> bool {
+        self.has_refusal.load(Relaxed)
+    }
+
     fn add(&self, count: u64, us: u64) {
-        let (records, latencies) = &mut *self.0.lock();
+        let (records, latencies) = &mut *self.acked.lock();
         *records += count;
         latencies.saturating_record(us);
     }
@@ -299,6 +307,9 @@ impl RunContext {
                 s.refused_with_retry += u64::from(refusal.retry_after_ms.is_some());
                 *s.refusals_by_code.entry(refusal.code).or_default() += 1;
                 refused.saturating_record(us);
+                if let Some(live) = &self.options.live {
+                    live.has_refusal.store(true, Relaxed);
+                }
             }
             Outcome::Unanswered(why) => {
                 s.broken += count;

@@ -250,12 +250,15 @@ impl Engine {
     /// targets, and the scrape loop keeps up.
     fn update_role(&mut self, membership: &Membership) {
         self.introduced |= !self.is_alone() || (self.requested && self.calls.is_empty());
-        let behind = self.cluster.0.registries.lock().iter().any(|(_, is_behind)| is_behind(Instant::now()));
+        let is_terminating = membership.terminating.load(Ordering::SeqCst);
+        // A member that leaves has stopped its scrape loops on purpose.
+        let behind =
+            !is_terminating && self.cluster.0.registries.lock().iter().any(|(_, is_behind)| is_behind(Instant::now()));
         let unfit = self.watchdog.update(Instant::now(), behind);
         let awaited = self.first_lists.awaited(&self.cluster, self.state == MemberState::Participant);
         let fit = self.introduced && membership.serving.load(Ordering::SeqCst) && !unfit && awaited.is_empty();
         *membership.awaited_lists.lock() = awaited;
-        if membership.terminating.load(Ordering::SeqCst) {
+        if is_terminating {
             self.look_up_within(LOOKUP_URGENT);
             return self.enter(membership, MemberState::Terminating);
         }

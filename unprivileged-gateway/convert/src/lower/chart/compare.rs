@@ -8,6 +8,7 @@ use crate::conversion::{Conversion, SourceSection, as_text};
 use crate::graph::{Graph, SourceKind};
 use crate::read::wrapped::{find, list, merge};
 use crate::read::yaml_input;
+use crate::report::Cost;
 use crate::value::{Body, Node, Setting};
 use crate::yaml_output::Map;
 use std::collections::BTreeSet;
@@ -25,7 +26,6 @@ collector:
 ";
 
 const NODE_DIRECTORIES: &str = "directories of the node";
-const NODE_STORAGE: &str = "writing to `/var/lib/bulkhead`";
 /// A node agent starts with these capabilities. Any container has them unless it drops them.
 const START_CAPABILITIES: [&str; 4] = ["CHOWN", "SETGID", "SETPCAP", "SETUID"];
 const PROFILER_PRIVILEGES: [&str; 4] = ["hostPID", "BPF", "PERFMON", "SYS_PTRACE"];
@@ -42,7 +42,7 @@ pub(super) struct Deployment {
     host_ports: Names,
     ingress_hosts: Names,
     /// The number of replicas or the limits of autoscaling, as the report words them. A DaemonSet has none.
-    replicas: Option<String>,
+    pub(super) replicas: Option<String>,
     privileges: Names,
     takes_profiles: bool,
 }
@@ -105,7 +105,7 @@ impl Deployment {
             }
         }
         if is_on(values, "collector/enabled") {
-            new.privileges.extend([NODE_DIRECTORIES, NODE_STORAGE].map(str::to_owned));
+            new.privileges.insert(NODE_DIRECTORIES.to_owned());
             new.privileges.extend(START_CAPABILITIES.map(str::to_owned));
             new.takes_profiles = block(values, "collector/config/profiles/cpu").is_some();
         }
@@ -159,7 +159,7 @@ pub(super) fn report(conversion: &mut Conversion, part: SourceSection<'_>, old: 
     if !new.added_service_ports.is_empty() {
         let what =
             format!("the old Service also gets these ports of the receivers: {}", listed(&new.added_service_ports));
-        conversion.changed(part, what, "limit the senders with `networkPolicy.producers`");
+        conversion.costly(Cost::Access, part, what, "limit the senders with `networkPolicy.producers`");
     }
     for kind in new.service_types.difference(&old.service_types) {
         let what = format!("the type of the Service changes from {} to {kind}", listed(&old.service_types));
@@ -177,16 +177,11 @@ pub(super) fn report(conversion: &mut Conversion, part: SourceSection<'_>, old: 
         let mut ports = Names::new();
         add_listening_ports(offers, &mut ports);
         let what = format!("the chart's Service offers the metrics on these ports: {}", listed(&ports));
-        conversion.changed(part, what, "set `auth` below `send.prometheus` if not every pod may read them");
-    }
-
-    let reads_pods = is_on(&values, "collector/enabled") && block(&values, "collector/config/logs/pods").is_some();
-    if reads_pods && list(&values, "collector/probe/linkRoots").is_empty() {
-        let what = "on a node whose runtime is Docker, the logs of pods lie in a directory that is not mounted";
-        conversion.changed(
+        conversion.costly(
+            Cost::Access,
             part,
             what,
-            "for such nodes, set `collector.probe.linkRoots: [ /var/lib/docker/containers ]`",
+            "set `auth` below `send.prometheus` if not every pod may read them",
         );
     }
 
@@ -195,7 +190,7 @@ pub(super) fn report(conversion: &mut Conversion, part: SourceSection<'_>, old: 
     if new.takes_profiles && !old.takes_profiles {
         conversion.lost(part, part.at, what, "set `collector.config.profiles.cpu` to `null`");
     } else if !gained.is_empty() {
-        conversion.changed(part, what, "give the namespace the Pod Security level `privileged`");
+        conversion.costly(Cost::Access, part, what, "give the namespace the Pod Security level `privileged`");
     }
 }
 
@@ -212,7 +207,7 @@ fn old_replicas(values: &Body) -> Option<String> {
     Some(text(values, "controller/replicas").unwrap_or_else(|| "1".to_owned()))
 }
 
-fn describe_autoscaling([min, max, cpu, memory]: [String; 4]) -> String {
+pub(super) fn describe_autoscaling([min, max, cpu, memory]: [String; 4]) -> String {
     format!("between {min} and {max} (cpu: {cpu}, memory: {memory})")
 }
 
@@ -321,7 +316,7 @@ mod tests {
         let expected = [
             "the hosts of the Ingress change from a to none",
             "the node agents get privileges that the old pods lacked: BPF, PERFMON, SYS_PTRACE, \
-                directories of the node, hostPID, writing to `/var/lib/bulkhead`",
+                directories of the node, hostPID",
             "the ports of the Service change from 55680 to 4317",
             "the ports of the receivers change from 4317 to 4317, 4318",
             "the ports on the node change from 4317 to none",

@@ -8,32 +8,28 @@ mod compare;
 mod pods;
 pub(crate) mod releases;
 mod service;
+pub(crate) mod shared;
+mod unconverted;
 mod workloads;
 
 use crate::conversion::{Conversion, SourceSection, as_text};
-use crate::graph::{Graph, ProbeFiles, SourceKind};
+use crate::graph::{DestinationKind, Graph, ProbeFiles, Source, SourceKind};
 use crate::lower::verified;
-use crate::read::wrapped::{is_unset, list};
-use crate::report::ItemStatus;
+use crate::read::wrapped::{has_helm_template, list};
+use crate::report::Cost;
 use crate::source::Position;
 use crate::value::{Body, Node, Value};
 use crate::yaml_output::{Map, Yaml};
-use std::collections::BTreeSet;
+use unconverted::report_unread;
 use workloads::Workloads;
 
 /// The Secret whose keys are the files that the report requests.
-const SECRET: &str = "from-alloy";
+pub(super) const SECRET: &str = "from-alloy";
 
 /// The settings in the default `config` of each workload that open a port or produce records.
-const GATEWAY_DEFAULTS: [&[&str]; 5] = [
-    &["receive", "otlp"],
-    &["receive", "otlp", "grpc"],
-    &["receive", "otlp", "http"],
-    &["scrape", "self"],
-    &["local_view"],
-];
-const COLLECTOR_DEFAULTS: [&[&str]; 4] =
-    [&["logs", "pods"], &["profiles", "cpu"], &["scrape", "self"], &["local_view"]];
+const GATEWAY_DEFAULTS: [&[&str]; 4] =
+    [&["receive", "otlp"], &["receive", "otlp", "grpc"], &["receive", "otlp", "http"], &["scrape", "self"]];
+const COLLECTOR_DEFAULTS: [&[&str]; 3] = [&["logs", "pods"], &["profiles", "cpu"], &["scrape", "self"]];
 
 /// The limits of autoscaling, each with its key in Alloy's chart, its key in ours, and Alloy's default.
 const AUTOSCALING: [(&str, &str, u32); 4] = [
@@ -41,67 +37,6 @@ const AUTOSCALING: [(&str, &str, u32); 4] = [
     ("maxReplicas", "max", 5),
     ("targetCPUUtilizationPercentage", "cpu", 0),
     ("targetMemoryUtilizationPercentage", "memory", 80),
-];
-
-const RENAME: &str = "change the queries, alerts and scripts that use the old names";
-
-/// The keys that only say how Alloy itself is run. The gateway's chart has its own.
-const UNNEEDED: [&str; 31] = [
-    "hostPID",
-    "configMap",
-    "clustering",
-    "mounts",
-    "securityContext",
-    "livenessProbe",
-    "readinessProbe",
-    "initialDelaySeconds",
-    "timeoutSeconds",
-    "lifecycle",
-    "mode",
-    "stabilityLevel",
-    "storagePath",
-    "listenAddr",
-    "listenPort",
-    "listenScheme",
-    "uiPathPrefix",
-    "enableReporting",
-    "enableHttpServerPort",
-    "updateStrategy",
-    "podDisruptionBudget",
-    "parallelRollout",
-    "minReadySeconds",
-    "volumeClaimTemplates",
-    "image",
-    "global",
-    "rbac",
-    "configReloader",
-    "crds",
-    "nameOverride",
-    "namespaceOverride",
-];
-
-/// The keys that have no effect on the data, and are reported as changed.
-const OF_THE_POD: [&str; 7] = [
-    "dnsPolicy",
-    "extraAnnotations",
-    "extraLabels",
-    "replicas",
-    "service",
-    "fullnameOverride",
-    "terminationGracePeriodSeconds",
-];
-
-/// The pod settings that many charts have at the top level, but Alloy's chart does not.
-const MISPLACED: [&str; 9] = [
-    "nodeSelector",
-    "tolerations",
-    "affinity",
-    "resources",
-    "podAnnotations",
-    "volumes",
-    "volumeMounts",
-    "extraVolumes",
-    "extraVolumeMounts",
 ];
 
 /// The objects of the Prometheus operator, which may name Secrets and ConfigMaps.
@@ -134,7 +69,7 @@ pub(crate) fn convert(conversion: &mut Conversion, start: Position, values: Body
         conversion.not_needed(controller, "`autoscaling` has no effect on a DaemonSet");
     }
 
-    let before = compare::Deployment::old(&values, &conversion.graph);
+    let mut before = compare::Deployment::old(&values, &conversion.graph);
     let Workloads { gateway, collector } = workloads::divide(conversion, whole, was_daemon_set, is_clustered);
     let old = OldValues { whole, alloy, controller };
     // The old pod's settings go to the workload of its kind, or else to the only one.
@@ -144,29 +79,26 @@ pub(crate) fn convert(conversion: &mut Conversion, start: Position, values: Body
         let mut out = Map::default();
         if gateway_inherits {
             size(conversion, controller, &kind, &mut out);
+            if let Some(replicas) = avoid_gap(conversion, controller, &graph, &mut out) {
+                before.replicas = Some(replicas);
+            }
             service::former(conversion, old, &graph, &mut out);
             service::ingress(conversion, old, &mut out);
         } else {
             out.put("replicas", Yaml::word(1));
             out.at(&["autoscaling"]).put("enabled", Yaml::word(false));
         }
-        if is_clustered && gateway_inherits {
-            let what = "the replicas authenticate each other with a key, which `helm install` generates";
-            conversion.changed(alloy, what, "with `helm template`, create the key yourself and set `existingSecret`");
-        }
         report_credentials(conversion, whole, &graph);
-        let names = "the StatefulSet, its autoscaler and the `job` of its own metrics are named `bulkhead`, the pods \
-            `bulkhead-N`, and their container `gateway`";
-        conversion.changed(controller, names, RENAME);
         out.put("config", own_config(config, &GATEWAY_DEFAULTS));
         result.put("gateway", old.complete(conversion, gateway_inherits, &ProbeFiles::default(), out));
     }
     if let Some(graph) = collector {
         let config = verified(&graph, "collector.config", &mut conversion.report);
         let mut out = Map::default();
-        let names = "the DaemonSet is named `bulkhead-collector`, its containers `gateway` and `probe`, and the \
-            `job` of its PodMonitor `NAMESPACE/bulkhead-collector`";
-        conversion.changed(controller, names, RENAME);
+        let what = "each node agent uses up to 4 GiB of its node's disk in `/var/lib/bulkhead`, where it also keeps \
+            delivered records for six hours";
+        let fix = "to change that, set `collector.storage.max` and `collector.config.storage.retain`";
+        conversion.costly(Cost::Volume, controller, what, fix);
         out.put("config", own_config(config, &COLLECTOR_DEFAULTS));
         graph.probe_files.put_values(&mut out);
         if was_daemon_set {
@@ -199,7 +131,7 @@ fn report_credentials(conversion: &mut Conversion, whole: SourceSection<'_>, gra
             kube-prometheus-stack";
         let fix =
             "list those of other monitors in `gateway.rbac.credentials`; `gateway problems` names the missing ones";
-        conversion.changed(whole, what, fix);
+        conversion.costly(Cost::Missing, whole, what, fix);
     }
 }
 
@@ -223,19 +155,15 @@ struct OldValues<'a> {
 impl OldValues<'_> {
     /// Completes the values of a workload. One that does not inherit the old pod's settings gets only its variables.
     fn complete(self, conversion: &mut Conversion, inherits: bool, files: &ProbeFiles, mut out: Map) -> Map {
-        let OldValues { whole, alloy, .. } = self;
         if inherits {
             pods::convert(conversion, self, files, &mut out);
         }
         for key in ["extraEnv", "envFrom"] {
-            copy(alloy, key, &mut out, key);
+            copy(conversion, self.alloy, key, &mut out, key);
         }
+        pods::omit_own_variables(conversion, self.alloy, &mut out);
         if conversion.has_secrets() {
             out.put("secrets", Yaml::List(vec![Yaml::text(SECRET)]));
-            let fix = format!(
-                "create it from the files below with `kubectl create secret generic {SECRET} --from-file=NAME=PATH ...`"
-            );
-            conversion.changed(whole, format!("secrets are read from the keys of the Secret `{SECRET}`"), fix);
         }
         out
     }
@@ -256,10 +184,6 @@ fn own_config(mut config: Map, defaults: &[&[&str]]) -> Map {
 
 /// Converts the kind of controller, the number of replicas, and autoscaling.
 fn size(conversion: &mut Conversion, controller: SourceSection<'_>, kind: &str, out: &mut Map) {
-    if kind == "deployment" {
-        let fix = "to use a Deployment, set `kind: Deployment` and `storage: { type: ephemeral }`";
-        conversion.changed(controller, "the gateway is a StatefulSet with a volume for each replica", fix);
-    }
     // The old charts run one replica by default, and ours two.
     out.put("replicas", Yaml::word(1));
     conversion.put_number(controller, "replicas", out, "replicas");
@@ -288,74 +212,69 @@ fn size(conversion: &mut Conversion, controller: SourceSection<'_>, kind: &str, 
     out.put("autoscaling", auto);
 }
 
+/// A StatefulSet stops a pod before it starts the new one, so a single replica receives nothing during an upgrade. This
+/// adds a second one if that collects nothing twice, and returns the new number as the comparison words it.
+fn avoid_gap(
+    conversion: &mut Conversion,
+    controller: SourceSection<'_>,
+    graph: &Graph,
+    out: &mut Map,
+) -> Option<String> {
+    let scaling = out.map(&["autoscaling"]).filter(|keys| keys.has("min")).cloned();
+    let fewest = scaling.as_ref().map_or(out.get("replicas"), |keys| keys.get("min"));
+    if fewest != Some(&Yaml::word(1)) || !graph.sources.all().iter().any(|source| source.id.kind.is_listener()) {
+        return None;
+    }
+
+    let has_offer = graph.destinations.all().iter().any(|to| to.id.kind == DestinationKind::Prometheus);
+    let is_limited = scaling.as_ref().is_some_and(|keys| keys.get("max") == Some(&Yaml::word(1)));
+    if has_offer || is_limited || !graph.sources.all().iter().all(is_collected_once) {
+        let what = "the only replica stops before its successor starts, so requests fail during every upgrade";
+        let fix = "set `clustered: true` in its jobs, and run two replicas";
+        conversion.costly(Cost::Missing, controller, what, fix);
+        return None;
+    }
+
+    let what = "there are at least two replicas instead of one, so that requests do not fail during an upgrade";
+    conversion.changed(controller, what, "");
+    out.put("replicas", Yaml::word(2));
+    let Some(mut scaling) = scaling else { return Some("2".to_owned()) };
+    scaling.put("min", Yaml::word(2));
+    let limits = AUTOSCALING.map(|(_, key, _)| scaling.get(key).and_then(Yaml::plain).unwrap_or_default().to_owned());
+    out.put("autoscaling", scaling);
+    Some(compare::describe_autoscaling(limits))
+}
+
+/// Returns whether several replicas get each record of a source only once.
+fn is_collected_once(source: &Source) -> bool {
+    let kind = source.id.kind;
+    match kind {
+        SourceKind::Events | SourceKind::Own => true,
+        SourceKind::Host | SourceKind::Containers => false,
+        _ if kind.is_scraped() || kind == SourceKind::PulledProfiles => {
+            let mut text = String::new();
+            source.section.keys.write(0, &mut text);
+            !text.contains("clustered: false")
+        }
+        _ => kind.is_listener() || kind.is_derived(),
+    }
+}
+
 /// Converts or reports the remaining values.
-fn rest(conversion: &mut Conversion, OldValues { whole, alloy, controller }: OldValues<'_>, result: &mut Map) {
-    if let Some(monitor) = whole.below("serviceMonitor") {
+fn rest(conversion: &mut Conversion, old: OldValues<'_>, result: &mut Map) {
+    if let Some(monitor) = old.whole.below("serviceMonitor") {
         if conversion.flag(monitor, "enabled") == Some(true) {
             result.at(&["monitoring"]).put("enabled", Yaml::word(true));
-            copy(monitor, "additionalLabels", result.at(&["monitoring"]), "labels");
+            copy(conversion, monitor, "additionalLabels", result.at(&["monitoring"]), "labels");
             report_unread(conversion, monitor);
         }
         conversion.without_effect(monitor, "the ServiceMonitor is turned off");
     }
-    copy(whole, "extraObjects", result, "extraObjects");
-    if let Some(policy) = whole.body.peek("networkPolicy").filter(|policy| !is_unset(&policy.value)) {
-        policy.mark_all_used();
-        let what = "the NetworkPolicy is not converted, because this chart has its own";
-        conversion.lost(whole, policy.at, what, "list the allowed senders in `gateway.networkPolicy.producers`");
-    }
-    // The comparison reports the hosts that are gone.
-    whole.body.peek("ingress").inspect(|ingress| ingress.mark_all_used());
-    // These keys of each section are unread if no new workload has inherited the settings of the old pod.
-    let of_controller = ["nodeSelector", "tolerations", "affinity", "podAnnotations", "volumes"];
-    for (part, of_pod) in [(alloy, &["resources"][..]), (controller, &of_controller), (whole, &["serviceAccount"])] {
-        let unread: BTreeSet<_> = part.body.unused_settings().into_iter().map(|(path, _)| path).collect();
-        for entry in part.body.0.iter().filter(|entry| unread.contains(&entry.name) && !is_unset(&entry.value)) {
-            let name = entry.name.as_str();
-            let fix = "set what is still needed in the new values";
-            let (status, what, fix) = match () {
-                () if UNNEEDED.contains(&name) => (ItemStatus::NotNeeded, "is replaced by the new chart's own", ""),
-                () if OF_THE_POD.contains(&name) => (ItemStatus::Changed, "is not converted", fix),
-                () if of_pod.contains(&name) => (ItemStatus::Changed, "is not converted, because the pods differ", fix),
-                () if MISPLACED.contains(&name) => {
-                    (ItemStatus::Changed, "is not converted, because Alloy's chart ignores it at this place", fix)
-                }
-                () => (ItemStatus::Lost, "is not converted", fix),
-            };
-            conversion.report.add(status, entry.at, part.id, format!("`{name}` {what}"), fix);
-        }
-        for entry in part.body.0.iter().filter(|entry| unread.contains(&entry.name)) {
-            entry.mark_all_used();
-        }
-    }
-    mark_unset(whole.body);
+    unconverted::report(conversion, old);
 }
 
-/// Marks the values that are empty or turned off, because they deploy nothing.
-fn mark_unset(values: &Body) {
-    for entry in &values.0 {
-        if is_unset(&entry.value) {
-            entry.mark_all_used();
-        } else if let Some(inner) = entry.body() {
-            mark_unset(inner);
-        }
-    }
-}
-
-/// Reports the remaining keys of a section that affects only how the pods are run.
-fn report_unread(conversion: &mut Conversion, part: SourceSection<'_>) {
-    let unread: BTreeSet<_> = part.body.unused_settings().into_iter().map(|(path, _)| path).collect();
-    for entry in part.body.0.iter().filter(|entry| unread.contains(&entry.name) && !is_unset(&entry.value)) {
-        let what = format!("`{}` is not converted", entry.name);
-        let fix = "set what is still needed in the new values";
-        conversion.report.add(ItemStatus::Changed, entry.at, part.id, what, fix);
-        entry.mark_all_used();
-    }
-    mark_unset(part.body);
-}
-
-/// Copies a setting, keeping its types.
-fn copy(part: SourceSection<'_>, name: &str, out: &mut Map, ours: &str) {
+/// Copies a setting, keeping its types. One with a template is reported instead, because our chart does not render it.
+fn copy(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, out: &mut Map, ours: &str) {
     let Some(value) = part.body.take(name).map(|entry| entry.value.clone()) else { return };
     for inner in part.each(name) {
         inner.body.mark_all_used();
@@ -367,8 +286,20 @@ fn copy(part: SourceSection<'_>, name: &str, out: &mut Map, ours: &str) {
         Value::Map(body) => body.0.is_empty(),
         _ => false,
     };
-    if !is_empty {
+    if uses_release(&value) {
+        let what = format!("`{name}` is not converted, because it has a template of the old chart");
+        conversion.lost(part, part.at, what, format!("add `{ours}` with the rendered values"));
+    } else if !is_empty {
         out.put(ours, as_yaml(&value));
+    }
+}
+
+fn uses_release(value: &Value) -> bool {
+    match value {
+        Value::Text(text) => has_helm_template(text.opening()),
+        Value::List(items) => items.iter().any(|item| uses_release(&item.value)),
+        Value::Map(body) => body.0.iter().any(|entry| uses_release(&entry.value)),
+        _ => false,
     }
 }
 

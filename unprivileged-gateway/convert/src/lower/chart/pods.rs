@@ -2,10 +2,13 @@
 //!
 //! Invariant: a path of the node is mounted only if the new configuration reads it, and then it is read-only.
 
-use super::{OldValues, as_yaml, copy, report_unread};
+use super::service::peek;
+use super::unconverted::{report_ignored, report_unread};
+use super::{OldValues, as_yaml, copy};
 use crate::conversion::{Conversion, SourceSection};
 use crate::graph::ProbeFiles;
 use crate::read::wrapped::{find, list};
+use crate::report::Cost;
 use crate::value::Value;
 use crate::yaml_output::{Map, Yaml};
 
@@ -13,14 +16,24 @@ use crate::yaml_output::{Map, Yaml};
 const DOCKER_LOGS: &str = "/var/lib/docker/containers";
 /// The keys below `alloy.mounts` that mount a directory of the node at the same path.
 const NAMED_MOUNTS: [(&str, &str); 2] = [("varlog", "/var/log"), ("dockercontainers", DOCKER_LOGS)];
+const SELECTOR_LABELS: [&str; 3] =
+    ["app.kubernetes.io/name", "app.kubernetes.io/instance", "app.kubernetes.io/component"];
+/// The variables that our chart sets, each with the field of the pod that it has.
+const OWN_VARIABLES: [(&str, &str); 4] = [
+    ("POD_NAME", "metadata.name"),
+    ("POD_NAMESPACE", "metadata.namespace"),
+    ("POD_IP", "status.podIP"),
+    ("K8S_NODE_NAME", "spec.nodeName"),
+];
 
 /// `out` must have the workload's `config` already.
 pub(super) fn convert(conversion: &mut Conversion, old: OldValues<'_>, files: &ProbeFiles, out: &mut Map) {
     let OldValues { whole, alloy, controller } = old;
-    copy(alloy, "resources", out, "resources");
+    copy(conversion, alloy, "resources", out, "resources");
     for key in ["nodeSelector", "tolerations", "affinity", "priorityClassName", "podAnnotations", "podLabels"] {
-        copy(controller, key, out, key);
+        copy(conversion, controller, key, out, key);
     }
+    omit_old_labels(conversion, old, out);
 
     if let Some(account) = whole.below("serviceAccount") {
         service_account(conversion, account, out);
@@ -32,6 +45,47 @@ pub(super) fn convert(conversion: &mut Conversion, old: OldValues<'_>, files: &P
         let fix = "add the equivalent settings to `config`";
         conversion.lost(alloy, flags.at, "command-line flags are not converted", fix);
     }
+}
+
+/// Removes what refers to the labels by which the old release finds its pods, because the new pods have others.
+fn omit_old_labels(conversion: &mut Conversion, OldValues { whole, controller, .. }: OldValues<'_>, out: &mut Map) {
+    if let Some(Yaml::Map(labels)) = out.get_mut("podLabels") {
+        for label in SELECTOR_LABELS {
+            if labels.remove(label).is_some() {
+                let what = format!("the label `{label}` of the pods is the new chart's own");
+                conversion.changed(controller, what, "check what selects the pods by it");
+            }
+        }
+    }
+
+    let Some(Yaml::Map(affinity)) = out.get_mut("affinity") else { return };
+    let given = ["nameOverride", "fullnameOverride"].map(|key| peek(whole.body, key));
+    let names = Vec::from_iter(given.iter().flatten().map(|name| name.opening()).chain(["alloy", "grafana-agent"]));
+    for key in ["podAffinity", "podAntiAffinity"] {
+        let mut terms = String::new();
+        affinity.map(&[key]).inspect(|keys| keys.write(0, &mut terms));
+        if names.iter().any(|name| terms.contains(name)) {
+            affinity.remove(key);
+            let what = format!("`{key}` is not converted, because it selects the old pods");
+            conversion.changed(controller, what, "the chart spreads the replicas over zones and nodes where it can");
+        }
+    }
+}
+
+/// Removes the variables that our chart sets, because the API server refuses a name twice.
+pub(super) fn omit_own_variables(conversion: &mut Conversion, alloy: SourceSection<'_>, out: &mut Map) {
+    let Some(Yaml::List(variables)) = out.get_mut("extraEnv") else { return };
+    variables.retain(|variable| {
+        let keys = variable.map().cloned().unwrap_or_default();
+        let name = keys.get("name").and_then(Yaml::plain);
+        let Some((name, field)) = OWN_VARIABLES.iter().find(|(own, _)| name == Some(own)) else { return true };
+        let source = keys.map(&["valueFrom", "fieldRef"]).and_then(|it| it.get("fieldPath")?.plain());
+        if source != Some(field) {
+            let what = format!("the variable {name} now has the pod's `{field}`");
+            conversion.lost(alloy, alloy.at, what, "give it another name in the old values, and convert again");
+        }
+        false
+    });
 }
 
 /// Removes the limits on the collector's nodes, for an old pod that read the logs of other nodes through the API.
@@ -48,7 +102,7 @@ pub(super) fn on_every_node(conversion: &mut Conversion, controller: SourceSecti
 fn service_account(conversion: &mut Conversion, account: SourceSection<'_>, out: &mut Map) {
     let mut ours = Map::default();
     for key in ["create", "name", "annotations"] {
-        copy(account, key, &mut ours, key);
+        copy(conversion, account, key, &mut ours, key);
     }
     report_unread(conversion, account);
 
@@ -92,8 +146,11 @@ fn volumes(conversion: &mut Conversion, old: OldValues<'_>, files: &ProbeFiles, 
 
     let mut unused = Vec::new();
     for volume in volumes {
+        let name = text(&volume, "name");
         let host_path = volume.map(&["hostPath"]).map(|it| text(it, "path"));
         let has_pod_logs = reads_pods && host_path.as_deref().is_some_and(is_docker_logs);
+        // Such a volume holds what the old program wrote, and a claim may allow only one pod.
+        let is_storage = volume.has("persistentVolumeClaim") || volume.has("emptyDir");
         if has_pod_logs {
             // The chart mounts each of these roots for the probe.
             out.at(&["probe"]).put("linkRoots", Yaml::List(vec![Yaml::text(DOCKER_LOGS)]));
@@ -107,9 +164,9 @@ fn volumes(conversion: &mut Conversion, old: OldValues<'_>, files: &ProbeFiles, 
                 _ if mount.get("mountPath") == storage.as_ref() => continue,
                 _ if has_pod_logs && is_docker_logs(&path) => continue,
                 _ if files.patterns().any(|pattern| mentions(pattern, &path)) => &["probe"],
-                None => &[],
-                Some(_) if mentions(&config, &path) => &[],
-                Some(_) => continue,
+                _ if mentions(&config, &path) => &[],
+                None if !is_storage => &[],
+                _ => continue,
             };
             mount.put_if_set("readOnly", host_path.as_ref().map(|_| Yaml::word(true)));
             out.at(list_at).extend("extraVolumeMounts", vec![mount.into()]);
@@ -119,7 +176,12 @@ fn volumes(conversion: &mut Conversion, old: OldValues<'_>, files: &ProbeFiles, 
         if is_mounted {
             out.extend("extraVolumes", vec![volume.into()]);
         } else if !has_pod_logs {
-            unused.extend(host_path);
+            // The chart mounts the logs of pods itself.
+            let is_mounted_by_chart = |path: &String| reads_pods && mentions("/var/log/pods", path);
+            unused.extend(host_path.filter(|path| !is_mounted_by_chart(path)));
+        }
+        if is_storage && !is_mounted {
+            conversion.detail(controller, format!("the volume `{name}` is replaced by the new chart's own"));
         }
     }
 
@@ -127,18 +189,19 @@ fn volumes(conversion: &mut Conversion, old: OldValues<'_>, files: &ProbeFiles, 
         if !mounts.iter().any(|mount| mentions(pattern, &text(mount, "mountPath"))) {
             let what = format!("no volume of the old pod contains `{pattern}`, so the probe finds no such file");
             let fix = "mount its directory with `collector.extraVolumes` and `collector.probe.extraVolumeMounts`";
-            conversion.changed(alloy, what, fix);
+            conversion.costly(Cost::Missing, alloy, what, fix);
         }
     }
 
     for part in alloy.below("mounts").into_iter().chain(controller.below("volumes")) {
         part.body.peek("extra").inspect(|extra| extra.mark_all_used());
+        report_ignored(conversion, part, "varlog dockercontainers extra");
         conversion.finish_without(part, &NAMED_MOUNTS.map(|(key, _)| key), "is mounted only if the result reads it");
     }
     if !unused.is_empty() {
         let what =
             format!("these paths of the node are not mounted, because nothing reads them: `{}`", unused.join("`, `"));
-        conversion.changed(controller, what, "");
+        conversion.detail(controller, what);
     }
 }
 
@@ -165,7 +228,7 @@ pub(super) fn perf_events(conversion: &mut Conversion, controller: SourceSection
         out.put("perfEventParanoid", Yaml::word(2));
         let what =
             "`collector.perfEventParanoid` replaces the init container, with the highest value that allows profiling";
-        conversion.changed(controller, what, "");
+        conversion.detail(controller, what);
     }
 
     if all.iter().all(|container| allows_profiling(&container.value)) {

@@ -6,7 +6,7 @@ use crate::yaml_output::{Map, Yaml};
 
 const WORKLOADS: [&str; 2] = ["gateway", "collector"];
 
-fn is_enabled(values: &Map, workload: &str) -> bool {
+pub(super) fn is_enabled(values: &Map, workload: &str) -> bool {
     values.map(&[workload]).is_some_and(|keys| keys.get("enabled") != Some(&Yaml::word(false)))
 }
 
@@ -25,9 +25,6 @@ pub(crate) fn join(values: &mut Map, mut other: Map, at: Position, report: &mut 
         }
     }
 
-    if let Some(Yaml::List(objects)) = other.remove("extraObjects") {
-        values.extend("extraObjects", objects);
-    }
     values.add(&other);
     values.order(&WORKLOADS);
 

@@ -2,8 +2,9 @@
 
 use super::{OldValues, copy, report_unread};
 use crate::conversion::{Conversion, SourceSection, as_text};
-use crate::graph::{Graph, Source};
+use crate::graph::{Graph, Source, SourceKind};
 use crate::read::wrapped::{find, list};
+use crate::report::Cost;
 use crate::value::{Body, Text};
 use crate::yaml_output::{Map, Yaml};
 
@@ -65,20 +66,18 @@ pub(super) fn former(conversion: &mut Conversion, old: OldValues<'_>, graph: &Gr
         given.clone().map(Text::from).or_else(|| peek(whole.body, "nameOverride")).unwrap_or_else(|| "alloy".into());
     if given.is_none() {
         let what = format!("the old release is assumed to be named `{}`, like its Service", name.opening());
-        conversion.changed(whole, what, "if `kubectl get service` shows another name, correct `formerService.name`");
+        let fix = "if `kubectl get service` shows another name, set it as `fullnameOverride`, and convert again";
+        conversion.costly(Cost::Missing, whole, what, fix);
     }
-    let what = "the old Service leads to the old pods until the new release takes it over; a job that scrapes it then \
-        gets the gateway's metrics";
-    conversion.changed(whole, what, "follow \"Switch the senders over\" in `docs/guides/kubernetes.md`");
 
     let former = out.at(&["formerService"]);
     former.put("name", Yaml::Text(name));
     let mut spec = Map::default();
     if let Some(service) = whole.below("service") {
         service.body.take("enabled");
-        copy(service, "annotations", former, "annotations");
+        copy(conversion, service, "annotations", former, "annotations");
         for key in SPEC_KEYS {
-            copy(service, key, &mut spec, key);
+            copy(conversion, service, key, &mut spec, key);
         }
         if !is_external {
             // The old charts omit it for this type, for which Kubernetes refuses it.
@@ -111,13 +110,21 @@ fn served_ports(conversion: &mut Conversion, alloy: SourceSection<'_>, graph: &G
             ours.put(key, if text.parse::<u16>().is_ok() { Yaml::word(text) } else { Yaml::text(text) });
         }
 
-        if number.plain().is_some_and(is_served) && ours.has("name") {
+        let is_for_profiles = number.plain().is_some() && number.plain() == conversion.profiles_port.as_deref();
+        let new_target = otlp_http_port(graph).filter(|_| is_for_profiles);
+        ours.put_if_set("targetPort", new_target.map(Yaml::word));
+        if (new_target.is_some() || number.plain().is_some_and(is_served)) && ours.has("name") {
             served.push(ours.into());
         }
         port.body.take("hostPort");
         report_unread(conversion, port);
     }
     served
+}
+
+fn otlp_http_port(graph: &Graph) -> Option<&str> {
+    let address = graph.sources.get(&SourceKind::Otlp.into())?.section.keys.get("http")?.plain()?;
+    Some(address.rsplit_once(':')?.1)
 }
 
 /// Reports what our chart does not allow for a Service that is reachable from outside the cluster.
@@ -152,13 +159,11 @@ pub(super) fn ingress(conversion: &mut Conversion, OldValues { whole, alloy, .. 
     let ours = out.at(&["ingress"]);
     ours.put("enabled", Yaml::word(true));
     ours.put("host", Yaml::Text(host));
-    copy(old, "ingressClassName", ours, "className");
-    copy(old, "annotations", ours, "annotations");
+    copy(conversion, old, "ingressClassName", ours, "className");
+    copy(conversion, old, "annotations", ours, "annotations");
     let secret = list(old.body, "tls").iter().find_map(|entry| peek(entry.value.body()?, "secretName"));
     ours.put_if_set("tlsSecret", secret.map(Yaml::Text));
 
-    conversion.changed(old, "the web UI behind the Ingress asks for a token", "Helm's notes say how to get it");
-    conversion.changed(old, "the Ingress is created by the first `helm upgrade` after the old one is gone", "");
     for entry in ["faroPort", "tls"].into_iter().filter_map(|key| old.body.peek(key)) {
         entry.mark_all_used();
     }

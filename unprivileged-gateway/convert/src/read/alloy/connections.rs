@@ -16,7 +16,9 @@ const INPUTS: [(&str, &str); 4] =
 pub(super) fn check_all(alloy: &mut AlloyConversion<'_>) {
     let handled = &alloy.done | &alloy.tracker.used;
     // Some components stay in an Alloy that runs beside the gateway.
-    let converted = &handled - &alloy.beside.components;
+    let mut converted = &handled - &alloy.beside.components;
+    let lost = alloy.conversion.lost_parts();
+    converted.retain(|at| !lost.contains(alloy.graph.part(*at).id));
     for &at in &converted {
         check_inputs(alloy, at);
         check_outputs(alloy, at, &converted);

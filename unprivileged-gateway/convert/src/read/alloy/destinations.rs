@@ -147,6 +147,7 @@ fn remote_write(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut 
     // Alloy does not send native histograms by default.
     let native = conversion.flag(part, "send_native_histograms").unwrap_or(false);
     out.put("native_histograms", Yaml::word(native));
+    out.put("timeout", Yaml::word(access::LONG_TIMEOUT));
     access::put_destination(conversion, part, out);
     let rules: Vec<Yaml> =
         part.each("write_relabel_config").filter_map(|rule| relabel::rule(conversion, rule)).collect();

@@ -134,7 +134,6 @@ pub(super) fn api_logs(alloy: &mut AlloyConversion<'_>, at: usize) {
     conversion.finish(part, &[("clustering", "is not needed, because each node reads its own pods")]);
     let fix = "run the probe and a gateway on every node; the permission for `pods/log` is no longer needed";
     conversion.changed(part, "logs are read from the node's files, not through the API server", fix);
-    conversion.changed(part, "a line no longer ends with a line break", "check expressions that match its end");
 }
 
 /// Returns the rules that `relabel_rules` refers to.

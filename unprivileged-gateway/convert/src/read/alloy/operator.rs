@@ -6,6 +6,7 @@ use crate::conversion::{Conversion, SourceSection};
 use crate::graph::SourceKind;
 use crate::read::features::kubernetes::discovery::api_server;
 use crate::read::features::scrape_job::{self, section};
+use crate::report::Cost;
 use crate::value::Text;
 use crate::yaml_output::{Map, Yaml, can_be_unquoted};
 
@@ -45,26 +46,41 @@ pub(super) fn convert(alloy: &mut AlloyConversion<'_>, at: usize) {
         let fix = "set `serviceDiscoveryRole: EndpointSlice` in the monitors that need it";
         conversion.changed(part, "monitors use the role `endpoints`, which skips terminating pods", fix);
     }
+    if kind == SourceKind::ServiceMonitors {
+        file_access(conversion, part, &mut out);
+    }
     conversion.finish(part, &[("informer_sync_timeout", "is not needed")]);
     if kind == SourceKind::ServiceMonitors && !has_podmonitors {
         let fix = "restrict them with `scrape.podmonitors.selector` if some of them must not be scraped";
-        conversion.changed(part, "PodMonitors are now scraped too", fix);
+        conversion.costly(Cost::Volume, part, "PodMonitors are now scraped too", fix);
     }
     merge_with_earlier(conversion, part, kind, &mut out);
     section(conversion, part, kind, out);
 }
 
+/// Since 1.19, Alloy refuses by default a ServiceMonitor that names a file. Before that, it had no such argument.
+fn file_access(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut Map) {
+    match conversion.flag(part, "allow_arbitrary_file_access") {
+        Some(is_allowed) => out.put("files", Yaml::word(is_allowed)),
+        None => {
+            let what = "a ServiceMonitor may name any file of the gateway, such as its token, which Alloy forbids \
+                since 1.19";
+            let fix = "set `scrape.servicemonitors.files: false` unless a monitor needs `bearerTokenFile` or `caFile`";
+            conversion.costly(Cost::Access, part, what, fix);
+        }
+    }
+}
+
 fn defaults(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut Map) {
     out.put("interval", Yaml::word(INTERVAL));
+    out.put("native_histograms", Yaml::word(false));
     let Some(scrape) = part.below("scrape") else { return };
     conversion.put_duration(scrape, "default_scrape_interval", out, "interval");
     if conversion.text(scrape, "default_scrape_timeout").is_some_and(|timeout| timeout.plain() != Some("10s")) {
         let fix = "set `scrapeTimeout` in the monitors that need another value";
         conversion.changed(part, "the default scrape timeout of monitors is 10s", fix);
     }
-    for name in ["enable_protobuf_negotiation", "scrape_native_histograms"] {
-        conversion.put_flag(scrape, name, out, "native_histograms");
-    }
+    scrape_job::put_histograms(conversion, scrape, out);
     conversion.finish(scrape, &scrape_job::IRRELEVANT);
 }
 

@@ -291,7 +291,7 @@ fn as_loki(alloy: &mut AlloyConversion<'_>, step: usize) {
     if needs_entries(alloy, step) {
         let stem = alloy.name(step);
         put(&mut alloy.conversion, part, &stem, Signal::Logs, &Vec::new(), &Action::Entries);
-        alloy.conversion.changed(part, "its entries also get the structured metadata `detected_level`", "");
+        alloy.conversion.kept(part, "line: alloy_json");
         alloy.entries_from = Some(step);
         // Senders choose further labels with hints.
         alloy.conversion.has_unknown_labels = true;
@@ -306,9 +306,6 @@ fn as_loki(alloy: &mut AlloyConversion<'_>, step: usize) {
         keys.put("attribute_labels", Map::default());
     });
     alloy.conversion.kept(part, "line: alloy_json");
-    let fix = "remove `line` and `attribute_labels` when no query needs the JSON format; the line is then the \
-        body, and other fields become structured metadata";
-    alloy.conversion.changed(part, "lines keep their JSON format", fix);
 }
 
 fn as_series(alloy: &mut AlloyConversion<'_>, step: usize) {
@@ -335,6 +332,8 @@ fn as_series(alloy: &mut AlloyConversion<'_>, step: usize) {
             .edit(alloy, crate::read::features::otlp::promote_all);
     }
     alloy.conversion.finish(part, &[("gc_frequency", "is not needed"), ("honor_metadata", "is not needed")]);
+    let what = "the name of a metric may change if it has a colon, or if its unit has a slash";
+    alloy.conversion.changed(part, what, "compare the names of such metrics in the backend before you switch");
     alloy.conversion.not_needed(part, "is not needed, because its data is routed automatically");
 }
 

@@ -9,6 +9,7 @@ use crate::read::features::kubernetes::discovery::role_job;
 use crate::read::features::kubernetes::pod_selection::put_jobs;
 use crate::read::features::kubernetes::pods::for_profiles;
 use crate::read::features::{access, relabel, scrape_job};
+use crate::report::Cost;
 use crate::value::Text;
 use crate::yaml_output::{Map, Yaml};
 
@@ -212,7 +213,7 @@ fn put_containers(alloy: &mut AlloyConversion<'_>, at: usize, out: &mut Map) {
 
     if has_other_targets {
         let fix = "filter queries by `service_name`, which is `ebpf/PROGRAM` or `ebpf/container/ID` outside of pods";
-        conversion.changed(part, "every process on the node is profiled, not only its targets", fix);
+        conversion.costly(Cost::Volume, part, "every process on the node is profiled, not only its targets", fix);
     }
     let profiles_others = conversion.flag(part, "targets_only") == Some(false) || has_other_targets;
     if profiles_others && !jobs.is_empty() {
@@ -222,9 +223,8 @@ fn put_containers(alloy: &mut AlloyConversion<'_>, at: usize, out: &mut Map) {
     put_jobs(out, jobs);
 }
 
-/// The runtimes whose functions the probe names, and those whose functions it does not.
+/// The runtimes whose functions the probe names.
 const NAMED_RUNTIMES: [&str; 6] = ["python", "php", "hotspot", "ruby", "v8", "dotnet"];
-const UNNAMED_RUNTIMES: [&str; 1] = ["perl"];
 
 pub(super) fn ebpf(alloy: &mut AlloyConversion<'_>, at: usize) {
     let part = alloy.part(at);
@@ -254,14 +254,9 @@ pub(super) fn ebpf(alloy: &mut AlloyConversion<'_>, at: usize) {
     for name in NAMED_RUNTIMES {
         conversion.flag(part, &format!("{name}_enabled"));
     }
-    for name in UNNAMED_RUNTIMES {
-        let what = format!("the functions of programs in {name} have no names");
+    if conversion.flag(part, "perl_enabled") == Some(true) {
         let fix = "such programs can push from their SDK to /ingest on the OTLP port";
-        match conversion.flag(part, &format!("{name}_enabled")) {
-            Some(true) => conversion.lost(part, part.at, what, fix),
-            None => conversion.changed(part, what, fix),
-            Some(false) => {}
-        }
+        conversion.lost(part, part.at, "the functions of programs in perl have no names", fix);
     }
     if conversion.text(part, "off_cpu_threshold").is_some_and(|share| !matches!(share.plain(), Some("0"))) {
         conversion.lost(
@@ -294,13 +289,18 @@ pub(super) fn ebpf(alloy: &mut AlloyConversion<'_>, at: usize) {
 
 pub(super) fn pushed(alloy: &mut AlloyConversion<'_>, at: usize) {
     let part = alloy.part(at);
-    part.below("http");
+    let port = part.below("http").and_then(|http| alloy.conversion.plain(http, "listen_port"));
+    alloy.conversion.profiles_port = Some(port.unwrap_or_else(|| "8080".to_owned()));
     alloy.conversion.finish_without(
         part,
         &["http.listen_address", "http.listen_port"],
         "is replaced by `receive.otlp.http`",
     );
-    let fix = "point SDKs at the OTLP/HTTP port (4318), and make sure that `receive.otlp.http` is set";
+    let fix = if alloy.conversion.is_in_chart() {
+        "`formerService` leads the old port there; point SDKs that do not use that Service at the new port"
+    } else {
+        "point SDKs at the OTLP/HTTP port (4318), and make sure that `receive.otlp.http` is set"
+    };
     alloy.conversion.changed(part, "`/ingest` and `push.v1` are served on the OTLP/HTTP port", fix);
     if !alloy.graph.components.iter().any(|part| part.kind == "otelcol.receiver.otlp") {
         let receive = alloy.conversion.graph.sources.entry(SourceKind::Otlp).keys();

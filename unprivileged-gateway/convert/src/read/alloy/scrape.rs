@@ -32,6 +32,7 @@ pub(super) fn scrape(alloy: &mut AlloyConversion<'_>, at: usize) {
     }
     let mut common = Map::default();
     common.put("interval", Yaml::word(INTERVAL));
+    common.put("native_histograms", Yaml::word(false));
     common = scrape_job::settings(&mut alloy.conversion, part, &common);
     let job = alloy.conversion.text(part, "job_name").unwrap_or_else(|| Text::from(part.id));
     if !alloy.note_clustering(part) {

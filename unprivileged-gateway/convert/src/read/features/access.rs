@@ -33,6 +33,9 @@ pub(crate) const SENDING: [(&str, &str); 23] = [
     ("disable_keep_alives", "is not needed"),
 ];
 
+/// The default timeout of remote write and of OTLP over HTTP in the old programs, which is longer than the gateway's.
+pub(crate) const LONG_TIMEOUT: &str = "30s";
+
 /// Writes the address of a destination. `user:password@` becomes the sibling key `basic`; see [`put_url`].
 pub(crate) fn put_address(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, out: &mut Map, ours: &str) {
     let Some((user, at)) = put_url(conversion, part, name, out, ours) else { return };
@@ -310,8 +313,12 @@ pub(crate) fn put_destination(conversion: &mut Conversion, part: SourceSection<'
         put_tls(conversion, certificates, out);
     }
     put_proxy(conversion, part, out);
+    // The old programs ignore HTTP_PROXY unless they are told otherwise, and the gateway follows it.
+    if !out.has("proxy") {
+        out.put("proxy", Yaml::text("off"));
+    }
     // In the old programs a token request does not use the proxy of its destination. In the gateway it does by default.
-    let has_own_proxy = part.body.peek("proxy_url").is_some() && out.has("proxy");
+    let has_own_proxy = out.get("proxy") != Some(&Yaml::text("off"));
     if has_own_proxy && matches!(out.get("oauth2"), Some(Yaml::Map(oauth2)) if !oauth2.has("proxy")) {
         out.at(&["oauth2"]).put("proxy", Yaml::text("off"));
     }

@@ -1,6 +1,7 @@
 //! Converts Azure's identities: `azuread` of Prometheus, Alloy and Grafana Agent, and the Collector's auth extension.
 
 use crate::conversion::{Conversion, SourceSection};
+use crate::report::Cost;
 use crate::value::{Body, Text};
 use crate::yaml_output::{Map, Yaml};
 
@@ -26,7 +27,8 @@ pub(crate) fn put_azuread(conversion: &mut Conversion, destination: SourceSectio
     conversion.put_text(part, "scope", &mut azure, "scope");
     if !azure.has("scope") {
         let what = "Azure Monitor drops samples that are older than 20 minutes, and a backlog can be older than that";
-        conversion.changed(
+        conversion.costly(
+            Cost::Missing,
             part,
             what,
             "set `max_age: 19m`, so that old samples do not delay new ones (docs/guides/azure.md)",

@@ -116,7 +116,6 @@ pub(crate) fn add(
     if !labels.is_empty() {
         out.put("labels", labels);
     }
-    log_sources::report_levels(conversion, part);
     sources.add(&log_sources::add(conversion, part, set, out));
     sources
 }

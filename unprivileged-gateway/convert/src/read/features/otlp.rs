@@ -3,6 +3,7 @@
 use crate::conversion::{Conversion, SourceSection};
 use crate::graph::{Destination, DestinationKind, Signal, SourceKind};
 use crate::read::features::access;
+use crate::report::Cost;
 use crate::value::{Text, Value};
 use crate::yaml_output::{Map, Yaml};
 
@@ -19,6 +20,9 @@ const IRRELEVANT: [(&str, &str); 11] = [
     ("write_timeout", "is not needed"),
     ("read_timeout", "is not needed"),
 ];
+
+/// The default limit of a request over HTTP in the old programs, which is above the gateway's.
+const HTTP_REQUEST_BYTES: u64 = 20 << 20;
 
 /// Resolves the `auth` of a listener to the kind and the settings of the component that it names.
 pub(crate) type FindAuth<'a> = &'a dyn Fn(&Value) -> Option<(&'a str, SourceSection<'a>)>;
@@ -43,9 +47,18 @@ pub(crate) fn receiver(
         };
         if listen.is_none() && host != "0.0.0.0" {
             let what = format!("`{name}` listens on loopback only, as in Collectors from 0.104 on; older ones did not");
-            conversion.changed(part, what, "set `0.0.0.0` as the host if senders are in other containers or machines");
+            conversion.costly(
+                Cost::Missing,
+                part,
+                what,
+                "set `0.0.0.0` as the host if senders are in other containers or machines",
+            );
         }
         out.put(name, Yaml::Text(address(listen.unwrap_or_else(|| Text::from(format!("{host}:{port}"))))));
+        let has_limit = entry.body().is_some_and(|listener| listener.peek("max_request_body_size").is_some());
+        if name == "http" && !has_limit {
+            request_bytes = request_bytes.max(HTTP_REQUEST_BYTES);
+        }
         let mut security = Map::default();
         if let Some(tls) = listeners.below(name).and_then(|listener| listener.below("tls")) {
             access::put_server_tls(conversion, tls, &mut security);
@@ -265,6 +278,7 @@ pub(crate) fn client(
     let out = to.keys();
     if http {
         out.put("protocol", Yaml::word("http"));
+        out.put("timeout", Yaml::word(access::LONG_TIMEOUT));
     }
     let is_http = matches!(out.get("endpoint"), Some(Yaml::Text(text)) if text.opening().starts_with("http://"));
     // With HTTP the address is always a URL, even if it is a variable.

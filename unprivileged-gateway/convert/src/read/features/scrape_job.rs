@@ -1,23 +1,23 @@
 //! Converts the settings that all scrape jobs share, whatever their discovery.
 
-use crate::conversion::{Conversion, SourceSection};
+use crate::conversion::{Conversion, SourceSection, as_text};
 use crate::graph::{SourceId, SourceKind};
 use crate::read::features::{access, relabel};
+use crate::read::wrapped::list;
+use crate::report::Cost;
 use crate::unit;
 use crate::value::looks_secret;
 use crate::yaml_output::{Map, Yaml};
 use config::check::{SCRAPE_INTERVAL_MAX, SCRAPE_INTERVAL_MIN};
 
 /// Settings that are not converted and have no effect on the data.
-pub(crate) const IRRELEVANT: [(&str, &str); 9] = [
+pub(crate) const IRRELEVANT: [(&str, &str); 7] = [
     ("extra_metrics", "is not needed"),
     ("enable_compression", "is not needed, because compression is used if the target supports it"),
     ("enable_http2", "is not needed, because scrapes use HTTP/1.1, which every target supports"),
     ("scrape_protocols", "is not needed, because the format is negotiated"),
     ("scrape_fallback_protocol", "defaults to text"),
-    ("always_scrape_classic_histograms", "is always enabled, so classic buckets are kept alongside native ones"),
     ("enable_protobuf_negotiation", "is replaced by `native_histograms`"),
-    ("scrape_classic_histograms", "is always enabled, so classic buckets are kept alongside native ones"),
     ("honor_metadata", "is not needed"),
 ];
 
@@ -51,12 +51,7 @@ pub(crate) fn settings(conversion: &mut Conversion, part: SourceSection<'_>, com
     conversion.put_flag(part, "honor_labels", &mut out, "honor_labels");
     conversion.put_flag(part, "honor_timestamps", &mut out, "honor_timestamps");
     conversion.put_flag(part, "track_timestamps_staleness", &mut out, "track_timestamps_staleness");
-    let native = ["scrape_native_histograms", "enable_protobuf_negotiation"]
-        .map(|name| part.body.peek(name).and_then(|_| conversion.flag(part, name)));
-    // With native histograms disabled, the old program scraped only classic buckets.
-    if native.contains(&Some(false)) && !native.contains(&Some(true)) {
-        out.put("native_histograms", Yaml::word(false));
-    }
+    put_histograms(conversion, part, &mut out);
     put_params(conversion, part, &mut out);
     access::put_targets(conversion, part, &mut out);
     let mut limits = Map::default();
@@ -77,6 +72,27 @@ pub(crate) fn settings(conversion: &mut Conversion, part: SourceSection<'_>, com
         out.put("limits", limits);
     }
     out
+}
+
+/// Sets `native_histograms` if the job decides on them. Otherwise `out` keeps the default of the old program.
+pub(crate) fn put_histograms(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut Map) {
+    let native = ["scrape_native_histograms", "enable_protobuf_negotiation"].map(|name| conversion.flag(part, name));
+    let classic =
+        ["scrape_classic_histograms", "always_scrape_classic_histograms"].map(|name| conversion.flag(part, name));
+    // Older versions of Alloy scraped native histograms whenever they were told to prefer protobuf.
+    let first_protocol = list(part.body, "scrape_protocols").first().and_then(|it| as_text(&it.value));
+    let prefers_protobuf = native == [None; 2] && first_protocol == Some("PrometheusProto".into());
+
+    if native.contains(&Some(true)) || prefers_protobuf {
+        out.remove("native_histograms");
+        if !classic.contains(&Some(true)) {
+            let what = "a histogram with native and classic buckets now also gives `_bucket`, `_sum` and `_count`";
+            let fix = "if the backend is to get no more series, drop those in `write_relabel`";
+            conversion.costly(Cost::Volume, part, what, fix);
+        }
+    } else if native.contains(&Some(false)) {
+        out.put("native_histograms", Yaml::word(false));
+    }
 }
 
 /// Moves `interval` into the range that the gateway accepts, which is reported as a loss, and limits `timeout` to it.

@@ -4,6 +4,7 @@ use crate::conversion::{Conversion, SourceSection};
 use crate::graph::{Choice, SourceKind, TenantValue, Test, Tests};
 use crate::read::features::process::lines::is_label;
 use crate::read::features::relabel::Rule;
+use crate::report::Cost;
 use crate::value::Text;
 use crate::yaml_output::{Map, Yaml};
 
@@ -64,7 +65,12 @@ pub(crate) fn put_from_context(conversion: &mut Conversion, header: SourceSectio
 /// Returns the tenant of records that had none, and reports it.
 pub(crate) fn single_tenant(conversion: &mut Conversion, part: SourceSection<'_>) -> Yaml {
     let what = format!("records without a tenant get `{SINGLE_TENANT}`, the tenant of a backend that has no tenants");
-    conversion.changed(part, what, "if the backend has tenants, set `tenant.default` to the one that should get them");
+    conversion.costly(
+        Cost::Missing,
+        part,
+        what,
+        "if the backend has tenants, set `tenant.default` to the one that should get them",
+    );
     Yaml::text(SINGLE_TENANT)
 }
 

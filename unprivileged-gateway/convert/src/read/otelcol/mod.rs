@@ -115,8 +115,9 @@ fn whole(conversion: &mut Conversion, root: SourceSection<'_>) {
         one.entry.mark_used();
     }
     conversion.account_for(all.iter().flatten().map(Component::part));
+    let lost = conversion.lost_parts();
     for path in paths.iter().filter(|path| !path.is_local()) {
-        path.check_connections(conversion, root);
+        path.check_connections(conversion, root, &lost);
     }
     if let Some(service) = root.below("service") {
         service.body.take("extensions");

@@ -113,16 +113,30 @@ fn name_in_table(root: SourceSection<'_>, class: &str, name: &str) -> String {
 }
 
 impl Path {
-    /// Looks up the connections between its neighbours, and the one between its two ends.
-    pub(super) fn check_connections(&self, conversion: &mut Conversion, root: SourceSection<'_>) {
+    /// Looks up the connections between its neighbours, and the one between its two ends. The `lost` components have
+    /// been reported already.
+    pub(super) fn check_connections(
+        &self,
+        conversion: &mut Conversion,
+        root: SourceSection<'_>,
+        lost: &BTreeSet<String>,
+    ) {
         let at = position(root, "service", "pipelines").unwrap_or(root.at);
         let part = SourceSection { id: "service.pipelines", at, ..root };
+        let ends = [("receivers", &self.receiver), ("exporters", &self.end)];
+        if ends.iter().any(|(list, name)| lost.contains(&format!("{list}.{name}"))) {
+            return;
+        }
+
         let signal = self.signal.word();
         let mut from = name_in_table(root, "receiver", &self.receiver);
         let end = name_in_table(root, "exporter", &self.end);
         connections::check(conversion, part, signal, &from, &end);
 
-        for processor in self.processors.iter().filter(|name| !connections::is_transparent(kind(name))) {
+        for processor in &self.processors {
+            if connections::is_transparent(kind(processor)) || lost.contains(&format!("processors.{processor}")) {
+                continue;
+            }
             let to = name_in_table(root, "processor", processor);
             connections::check(conversion, part, signal, &from, &to);
             from = to;

@@ -6,6 +6,7 @@ use crate::graph::{Flow, Signal, SourceKind, SourceName};
 use crate::read::features::process::scope::RecordSource;
 use crate::read::features::{log_sources, otlp};
 use crate::read::prometheus;
+use crate::report::Cost;
 use crate::source::Position;
 use crate::value::{Body, Value};
 use crate::yaml_output::{Map, Yaml};
@@ -64,7 +65,12 @@ pub(super) fn receiver(
                     scraper.mark_used();
                 }
                 scrapers.body.mark_all_used();
-                conversion.changed(part, "all host metrics are collected, whatever `scrapers` selects", "");
+                conversion.costly(
+                    Cost::Volume,
+                    part,
+                    "all host metrics are collected, whatever `scrapers` selects",
+                    "",
+                );
                 if let Some(entry) = scrapers.body.peek("process") {
                     let fix = "run process-exporter beside the gateway, and list it below `scrape.static`";
                     conversion.lost(part, entry.at, "there are no metrics of single processes", fix);

@@ -213,7 +213,11 @@ impl Search<'_> {
         let given = whole.or(find(values, "config"));
         let start = given.map_or(at, |given| given.at);
         let mut body = if whole.is_some() { Body::default() } else { self.implied(start, COLLECTOR)? };
-        merge(&mut body, given.and_then(Setting::body).cloned().unwrap_or_default(), true);
+        let written = given.and_then(Setting::body).cloned().unwrap_or_default();
+        if whole.is_none() {
+            notes.extend(omit_default_receivers(start, &mut body, &written));
+        }
+        merge(&mut body, written, true);
         if find(&body, "receivers/prometheus").is_some_and(|own| is_unset(&own.value)) {
             let what = "the chart's job for the Collector's own metrics is omitted";
             notes.push(note(ItemStatus::Changed, start, "values", what, "add `scrape.self` for the gateway's"));
@@ -374,6 +378,26 @@ impl Search<'_> {
     }
 }
 
+/// Removes Jaeger and Zipkin from the chart's `defaults` if the values mention them nowhere, and asks about them.
+fn omit_default_receivers(at: Position, defaults: &mut Body, written: &Body) -> Option<Note> {
+    let path = "service/pipelines/traces";
+    let is_removed = find(written, path).is_some_and(|pipeline| pipeline.value == Value::Null);
+    if is_removed || find(written, &format!("{path}/receivers")).is_some() {
+        return None;
+    }
+
+    let mut omitted = vec!["jaeger", "zipkin"];
+    omitted.retain(|name| find(written, &format!("receivers/{name}")).is_none_or(|it| it.value == Value::Null));
+    let Some(Value::List(receivers)) = find_mut(defaults, &format!("{path}/receivers")) else { return None };
+    receivers.retain(|item| !as_text(&item.value).is_some_and(|name| omitted.contains(&name.opening())));
+
+    omitted.retain(|name| find(written, &format!("receivers/{name}")).is_none());
+    let what =
+        format!("the chart's defaults also received spans with `{}`, and the result does not", omitted.join("` and `"));
+    let fix = "if anything sends those protocols, let it use OTLP, or keep a Collector for it";
+    (!omitted.is_empty()).then(|| note(ItemStatus::Changed, at, "values", what, fix))
+}
+
 pub(super) fn entry(name: &str, at: Position, value: Value) -> Setting {
     Setting::new(name.to_owned(), String::new(), at, value)
 }
@@ -439,15 +463,20 @@ pub(super) fn listen_on_all_addresses(config: &mut Body, at: Position) {
     }
 }
 
-/// Reports the strings that Helm would have rendered.
-fn templates(at: Position, value: &Value, notes: &mut Vec<Note>) {
+/// Returns whether a text has an action that only Helm can render, unlike those of a stage's template.
+pub(crate) fn has_helm_template(text: &str) -> bool {
     let is_helm = |action: &str| {
         let action = action.split("}}").next().unwrap_or_default().trim_start_matches([' ', '-']);
         action.starts_with(['`', '"'])
             || [".Values", ".Release", ".Chart", "include "].iter().any(|it| action.contains(it))
     };
+    text.split("{{").skip(1).any(is_helm)
+}
+
+/// Reports the strings that Helm would have rendered.
+fn templates(at: Position, value: &Value, notes: &mut Vec<Note>) {
     match value {
-        Value::Text(text) if text.opening().split("{{").skip(1).any(is_helm) => {
+        Value::Text(text) if has_helm_template(text.opening()) => {
             notes.push(note(ItemStatus::Lost, at, "values", "a Helm template in it was not rendered", RENDER));
         }
         Value::List(items) => {

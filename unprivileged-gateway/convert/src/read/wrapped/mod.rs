@@ -14,6 +14,7 @@ use crate::report::ItemStatus;
 use crate::source::{Files, Position, SyntaxError};
 use crate::value::{Body, Node, Setting, Value};
 use base64::Engine;
+pub(crate) use charts::has_helm_template;
 pub(crate) use tree::{find, is_unset, list, merge, remove};
 use tree::{items, text};
 

@@ -189,11 +189,14 @@ fn is_web_page(headers: &HeaderMap, body: &[u8]) -> bool {
     (is_markup && !is_protobuf) || (is_labelled && !is_word_or_json)
 }
 
-/// Returns the title of a page, or its text without tags if it has no title.
+/// Returns the title of a page, or its text without tags if it has no title. Text before the first tag is kept, because
+/// the client puts the name of a proxy there.
 fn title(page: &str) -> String {
+    let (prefix, page) = page.split_at(page.find('<').unwrap_or(0));
     let lower = page.to_ascii_lowercase();
     let title = lower.find("<title").and_then(|start| page.get(start..start + lower[start..].find("</title")?));
     let text = title.unwrap_or(page).split('<').map(|tag| tag.split_once('>').map_or(tag, |(_, text)| text));
+    let text = std::iter::once(prefix.trim_start_matches('\u{feff}')).chain(text);
     text.flat_map(str::split_whitespace).collect::<Vec<_>>().join(" ")
 }
 

@@ -181,6 +181,8 @@ fn the_text_has_the_status_the_url_and_the_message_but_no_secret() {
     let from = "from http://loki/push?token=(secret)";
     let page = "<html>\r\n<head><title>400 The plain\n HTTP request</title></head><body>nginx</body></html>";
     assert_eq!(text(&reply(400, &[], page)), format!("HTTP 400 {from}: 400 The plain HTTP request"));
+    let of_proxy = reply(503, &[("content-type", "text/html")], format!("through the proxy http://squid: {page}"));
+    assert_eq!(text(&of_proxy), format!("HTTP 503 {from}: through the proxy http://squid: 400 The plain HTTP request"));
     assert_eq!(text(&reply(401, &[], "bad hunter2hunter2\x1b[31m")), format!("HTTP 401 {from}: bad (secret) [31m"));
     assert!(text(&reply(308, &[("location", "https://loki/push")], "")).contains("redirected to https://loki/push"));
     assert!(text(&reply(500, &[], "x".repeat(5_000))).len() < 1_100);

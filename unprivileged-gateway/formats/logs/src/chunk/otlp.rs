@@ -101,7 +101,10 @@ fn record(line: &Line<'_>, line_bytes: usize) -> Vec<u8> {
     if line.cut || kept.len() < text.len() {
         put_bytes(&mut record, log_record::ATTRIBUTES, &key_value("log.truncated", "true"));
     }
-    for (name, value) in line.labels.iter().chain(line.metadata.iter()) {
+    // An empty label only hides that of the file, as metadata of the same name does too.
+    let labels =
+        line.labels.iter().filter(|(name, value)| !value.is_empty() || line.metadata.get(name.as_bytes()).is_none());
+    for (name, value) in labels.chain(line.metadata.iter()) {
         put_bytes(&mut record, log_record::ATTRIBUTES, &key_value(name, value));
     }
     if let Some(id) = &line.trace_id {

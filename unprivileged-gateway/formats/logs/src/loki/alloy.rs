@@ -42,6 +42,7 @@ pub(super) struct Parts<'a> {
     pub(super) resource: Pairs<'a>,
     pub(super) scope_name: &'a [u8],
     pub(super) scope_version: &'a [u8],
+    pub(super) scope_attributes: Pairs<'a>,
 }
 
 /// `resource` is an enriched `Resource` without duplicates; `record` and `scope` are as received.
@@ -120,12 +121,19 @@ pub(super) fn read<'a>(record: &'a [u8], resource: &'a [u8], scope: &'a [u8]) ->
     }
     let mut scope_name: &[u8] = &[];
     let mut scope_version: &[u8] = &[];
+    let mut scope_attributes = Vec::new();
     for field in Fields(scope) {
         match field? {
             (instrumentation_scope::NAME, Value::Bytes(b)) => scope_name = b,
             (instrumentation_scope::VERSION, Value::Bytes(b)) => scope_version = b,
+            (instrumentation_scope::ATTRIBUTES, Value::Bytes(kv)) => {
+                scope_attributes.push(model::any_value::key_value(kv)?);
+            }
             _ => {}
         }
+    }
+    if !scope_attributes.is_empty() {
+        sort_pairs(&mut scope_attributes, 0);
     }
     // A `Resource` keeps its attributes in the same field as a `KeyValueList`.
     Ok(Parts {
@@ -135,6 +143,7 @@ pub(super) fn read<'a>(record: &'a [u8], resource: &'a [u8], scope: &'a [u8]) ->
         resource: map_pairs(resource)?,
         scope_name,
         scope_version,
+        scope_attributes,
     })
 }
 
@@ -235,8 +244,7 @@ fn find<'a>(pairs: &Pairs<'a>, key: &[u8]) -> Option<&'a [u8]> {
 fn json_line(out: &mut Vec<u8>, parts: &Parts, max: usize) -> Result<(), EncodeError> {
     json_record(out, parts, max)?;
     json_map(out, "resources", &parts.resource, max)?;
-    json_scope(out, parts);
-    Ok(())
+    json_scope(out, parts, max)
 }
 
 /// Begins a member of an object. Its name must need no escape.
@@ -277,7 +285,7 @@ pub(super) fn json_record(out: &mut Vec<u8>, parts: &Parts, max: usize) -> Resul
 }
 
 /// Writes the end of a line, after the resource.
-pub(super) fn json_scope(out: &mut Vec<u8>, parts: &Parts) {
+pub(super) fn json_scope(out: &mut Vec<u8>, parts: &Parts, max: usize) -> Result<(), EncodeError> {
     if !parts.scope_name.is_empty() {
         key(out, "instrumentation_scope");
         out.push(b'{');
@@ -287,9 +295,11 @@ pub(super) fn json_scope(out: &mut Vec<u8>, parts: &Parts) {
                 json_string(out, value, true);
             }
         }
+        json_map(out, "attributes", &parts.scope_attributes, max)?;
         out.push(b'}');
     }
     out.push(b'}');
+    Ok(())
 }
 
 /// Writes a member whose value is an object, unless that is empty.

@@ -67,10 +67,10 @@ impl AlloyResource {
         self.json.capacity() + size_of_val(&*self.streams) + (1 + USUAL_LEVELS) * labels
     }
 
-    pub(super) fn scope(&self, scope: &[u8]) -> Option<AlloyScope<'_>> {
+    pub(super) fn scope(&self, scope: &[u8], line_bytes: usize) -> Option<AlloyScope<'_>> {
         let scope = otlp::merged_scope(scope).ok()?;
         let mut end = self.json.clone();
-        alloy::json_scope(&mut end, &alloy::read(&[], &[], &scope).ok()?);
+        alloy::json_scope(&mut end, &alloy::read(&[], &[], &scope).ok()?, line_bytes).ok()?;
         Some(AlloyScope { resource: self, end })
     }
 
@@ -188,7 +188,7 @@ mod tests {
 
             for record in records {
                 let mut line = Vec::new();
-                let Some(written) = prepared.scope(&scope).unwrap().write_line(&mut line, &record, 7, max) else {
+                let Some(written) = prepared.scope(&scope, max).unwrap().write_line(&mut line, &record, 7, max) else {
                     continue;
                 };
                 let Some((labels, _)) = prepared.stream(written.severity, &resource, &options) else { continue };

@@ -49,6 +49,7 @@ pub(super) fn line(out: &mut Vec<u8>, parts: &Parts, max: usize) -> Result<(), E
         if !parts.scope_version.is_empty() {
             keyvals.push((b"instrumentation_scope_version".to_vec(), parts.scope_version.to_vec()));
         }
+        prefixed(&mut keyvals, "instrumentation_scope_attribute_", &parts.scope_attributes, space)?;
     }
     write(out, &keyvals);
     Ok(())

@@ -443,6 +443,21 @@ mod tables {
     }
 
     #[test]
+    fn the_alloy_line_has_the_attributes_of_the_scope() {
+        let line = |format: &str| {
+            let attributes = vec![kv("z", "1"), kv("a", "2")];
+            let scope = InstrumentationScope { name: "lib".into(), attributes, ..Default::default() };
+            let options = Options { line: LineFormat::AlloyJson, ..Default::default() };
+            let logs = request(vec![kv("loki.format", format)], scope, vec![LogRecord::default()]);
+            let (_, push) = push(options, &IntakeMetadata::default(), &logs);
+            only_entry(&push).1.to_owned()
+        };
+        assert_eq!(line("json"), r#"{"instrumentation_scope":{"name":"lib","attributes":{"a":"2","z":"1"}}}"#);
+        let pairs = "instrumentation_scope_attribute_a=2 instrumentation_scope_attribute_z=1";
+        assert!(line("logfmt").ends_with(&format!("instrumentation_scope_name=lib {pairs}")));
+    }
+
+    #[test]
     fn a_level_attribute_is_the_alloy_label_if_there_is_a_severity() {
         let record = |severity_number| LogRecord {
             severity_number,

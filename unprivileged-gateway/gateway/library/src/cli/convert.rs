@@ -17,6 +17,10 @@ pub(super) struct ConvertArgs {
     /// Write a Markdown report to this file. It lists what was kept, changed or lost, and the secrets to create.
     #[arg(long, value_name = "FILE", env = "BULKHEAD_REPORT", hide_env_values = true)]
     report: Option<PathBuf>,
+    /// Write a second file with the settings for the time in which the old collector runs too. Pass it after the
+    /// converted one, and leave it out when you switch.
+    #[arg(long, value_name = "FILE", env = "BULKHEAD_TRIAL", hide_env_values = true)]
+    trial: Option<PathBuf>,
     /// JSON saved from Prometheus' /api/v1/targets or Alloy's component API. The report then lists the targets that
     /// would be lost or changed.
     #[arg(long, value_name = "FILE", env = "BULKHEAD_TARGETS", hide_env_values = true)]
@@ -48,6 +52,7 @@ pub struct ConvertRequest {
     /// The configuration goes to standard output if this is `None`.
     pub output: Option<PathBuf>,
     pub report: Option<PathBuf>,
+    pub trial: Option<PathBuf>,
     /// Target lists that were saved from Prometheus or Alloy.
     pub targets: Vec<PathBuf>,
     pub send_to: Option<String>,
@@ -62,7 +67,7 @@ impl From<ConvertArgs> for ConvertRequest {
             SourceFormat::Promtail => ::convert::SourceFormat::Promtail,
             SourceFormat::Otelcol => ::convert::SourceFormat::Otelcol,
         };
-        let ConvertArgs { files, output, report, targets, send_to, .. } = args;
-        ConvertRequest { from, files, output, report, targets, send_to }
+        let ConvertArgs { files, output, report, trial, targets, send_to, .. } = args;
+        ConvertRequest { from, files, output, report, trial, targets, send_to }
     }
 }

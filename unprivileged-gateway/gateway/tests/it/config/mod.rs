@@ -83,7 +83,8 @@ fn without_a_file_everything_stays_on_this_machine() -> Test {
     let listeners = [otlp.grpc, otlp.http].map(|listener| listener.map(|listener| listener.to_string()));
     assert_eq!(listeners, [Some("127.0.0.1:4317".to_owned()), Some("127.0.0.1:4318".to_owned())]);
     assert!(send.loki.is_empty() && send.otlp.is_empty() && send.pyroscope.is_empty());
-    let intervals = scrape.map(|scrape| [scrape.own.map(|own| own.interval), scrape.host.map(|host| host.interval)]);
+    let intervals =
+        scrape.map(|scrape| [scrape.own.as_ref().map(|own| own.interval), scrape.host.map(|host| host.interval)]);
     let every = intervals.map(|all| all.map(|interval| interval.map(|interval| interval.as_secs())));
     assert_eq!(every, Some([Some(15), Some(15)]));
     assert_eq!((probe, logs, profiles), (None, None, None), "this machine has no probe and no journal");

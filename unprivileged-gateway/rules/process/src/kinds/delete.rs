@@ -392,7 +392,9 @@ struct OtlpRemoval<'r> {
 
 impl AttributeRewrite for OtlpRemoval<'_> {
     fn list(&self, list: List, message: &[u8]) -> Edited {
-        let removal = &mut Removal { delete: self.delete, parsers: Parsers::default(), origin: Origin::NoRecord };
+        // A stored record has the labels that a parser has copied in its resource.
+        let parsers = Parsers { of_source: None, of_stages: &self.delete.parsers };
+        let removal = &mut Removal { delete: self.delete, parsers, origin: Origin::NoRecord };
         let message = Editing::new(message).then(|message| self.labels.list(list, message))?;
         Ok(message.then(|message| edit_pairs(message, list.number, Some(Role::Other), removal))?.finish())
     }

@@ -135,3 +135,16 @@ pub(super) fn check_operators(checker: &mut Checker<'_>, path: &str, selector: &
         checker.warning(&at, format!("`{at}` tests a label or an attribute named `{name}`"), help);
     }
 }
+
+/// Returns whether every record that a selector chooses has passed a test of its `source`.
+pub(super) fn selects_source(selector: &Selector) -> bool {
+    match selector {
+        Selector::All(parts) => parts.iter().any(selects_source),
+        Selector::Any(parts) => parts.iter().all(selects_source),
+        Selector::Not(inner) => selects_source(inner),
+        Selector::Field { name, .. } => name == "source",
+        Selector::Ottl { text, .. } | Selector::Text { text, .. } => {
+            text.split(|c: char| !c.is_alphanumeric() && !"_.\"".contains(c)).any(|word| word == "source")
+        }
+    }
+}

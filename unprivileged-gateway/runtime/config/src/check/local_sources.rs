@@ -48,7 +48,7 @@ fn container_rules(config: &Config, section: ContainerRules<'_>, checker: &mut C
 
 fn built_in_metrics(scrape: &Scrape, checker: &mut Checker<'_>) {
     let sections = [
-        ("scrape.self", scrape.own.map(|own| (own.interval, "bulkhead"))),
+        ("scrape.self", scrape.own.as_ref().map(|own| (own.interval, "bulkhead"))),
         ("scrape.host", scrape.host.as_ref().map(|host| (host.interval, &host.job[..]))),
         ("scrape.containers", scrape.containers.as_ref().map(|it| (it.interval, &it.job[..]))),
     ];
@@ -60,6 +60,12 @@ fn built_in_metrics(scrape: &Scrape, checker: &mut Checker<'_>) {
             checker.error(&join(path, "job"), message, "give each section its own job");
         }
         jobs.push(job);
+    }
+    for name in scrape.own.iter().flat_map(|own| own.labels.keys()) {
+        if !is_label(name) || name == "job" || name == "instance" {
+            let help = "use letters, digits and `_`, and a name other than `job` and `instance`";
+            checker.error(&join("scrape.self.labels", name), format!("`{name}` cannot be a label here"), help);
+        }
     }
     if scrape.host.as_ref().is_some_and(|host| !host.hwmon && host.sys != crate::HostMetrics::default().sys) {
         let message = "`scrape.host.sys` has no effect, because only `hwmon` reads it".to_owned();

@@ -110,7 +110,9 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
 fn check_signals(path: &str, stage: &Stage, checker: &mut Checker<'_>) {
     let key = format!("{path}.signal");
     let count = stage.signal.iter().count();
-    if count == 0 || BTreeSet::from_iter(stage.signal.iter()).len() < count {
+    // An item that is no signal has been reported, and has been replaced with the default.
+    let is_repeated = BTreeSet::from_iter(stage.signal.iter()).len() < count && !checker.is_tainted(&key);
+    if count == 0 || is_repeated {
         let message = format!("stage `{}`: `signal` is empty, or names a signal twice", stage.name);
         checker.error(&key, message, "name each of logs, traces and metrics at most once");
     }
@@ -187,7 +189,7 @@ fn check_widened(config: &Config, path: &str, stage: &process::Stage, checker: &
         (key, process::names_of(selector, stage.signal.signal(), context))
     };
     let names: Vec<(String, Vec<Name>)> = stage.conditions().into_iter().map(names).collect();
-    let has_source = names.iter().flat_map(|(_, names)| names).any(|name| name.text() == "source");
+    let has_source = stage.conditions().iter().any(|(_, selector, _)| conditions::selects_source(selector));
 
     if matches!(stage.action, process::Action::Drop(_)) && !has_source {
         for (key, names) in &names {

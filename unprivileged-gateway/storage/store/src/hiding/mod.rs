@@ -11,7 +11,7 @@ mod edit;
 
 use crate::frame_codec::{self, DecodedFrame};
 use crate::incoming::IncomingFrame;
-use crate::marks::{HASHED, Marks, union};
+use crate::marks::{HASHED, MIXED, Marks, union};
 use crate::process::Stages;
 use crate::quarantine::{Header, ItemFormat};
 use crate::{private_file, recipient, saved_state};
@@ -83,7 +83,7 @@ impl Hiding {
             self.expect_earlier_marks();
             // Its last records may have passed the current stages already.
             if current.contains(&HASHED) {
-                passed = union(&passed, &[HASHED]).into();
+                passed = union(&passed, &[HASHED, MIXED]).into();
             }
         }
         if self.is_baseline_saved && passed == self.baseline.of(incoming.signal) { None } else { Some(passed) }

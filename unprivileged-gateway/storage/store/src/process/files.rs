@@ -74,6 +74,8 @@ pub(super) struct FileParsers {
     labels: FileLabels,
     stream_labels: Arc<FileLabels>,
     pods: PodIndex,
+    /// Whether new lines get the labels of their pods.
+    knows_pods: bool,
 }
 
 /// The parser of one file and the labels that stages can match, at one time.
@@ -117,7 +119,9 @@ impl FileParsers {
         };
 
         let pods = pods.clone();
-        Ok(FileParsers { configured, annotated: Mutex::default(), unwrapping, splitting, labels, stream_labels, pods })
+        let knows_pods = config.kubernetes.is_some();
+        let annotated = Mutex::default();
+        Ok(FileParsers { configured, annotated, unwrapping, splitting, labels, stream_labels, pods, knows_pods })
     }
 
     fn of_source(&self, root: &str) -> Chosen {
@@ -152,7 +156,7 @@ impl FileParsers {
         let (mut known, metadata) = self.labels.of(source, None);
         known.extend(metadata);
         let Some(pod) = source.pod.as_ref().and_then(|pod| self.pods.by_uid(&pod.uid)) else {
-            return (known, source.pod.is_some());
+            return (known, source.pod.is_some() && self.knows_pods);
         };
         let own = pod.meta.labels.iter().map(|(name, value)| (name.to_string(), value.to_string()));
         let new: Vec<_> = own.filter(|(name, _)| !known.iter().any(|(held, _)| held == name)).collect();

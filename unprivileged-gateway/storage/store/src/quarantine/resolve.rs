@@ -32,6 +32,12 @@ const GARBAGE_DIVISOR: u64 = 16;
 /// The size of the items that are copied per sync.
 const COPY_BYTES: usize = 1 << 20;
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Compaction {
+    Always,
+    IfWorthwhile,
+}
+
 /// Selects quarantined items. The default selects all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selection {
@@ -154,7 +160,7 @@ impl<'a> Resolver<'a> {
             self.resolved_upto = Position { seq: view.next_seq, items_before: view.items };
         }
         self.save()?;
-        if let Err(error) = self.quarantine.compact() {
+        if let Err(error) = self.quarantine.compact(Compaction::IfWorthwhile) {
             tracing::warn!(%error, "failed to free quarantine space; the next replay or purge will retry");
         }
         self.quarantine.count();
@@ -187,8 +193,14 @@ impl QuarantineLog {
         self.log().advance(&id, seq, items_before.saturating_sub(passed), seq);
     }
 
-    /// Copies the unresolved items to the end of the WAL and releases the originals, if that frees enough space.
-    fn compact(&self) -> Result<(), Refusal> {
+    /// Deletes the bytes of the items that have been replayed or purged. No replay or purge may run meanwhile.
+    pub(crate) fn erase_resolved(&self) -> Result<(), Refusal> {
+        self.compact(Compaction::Always)?;
+        self.log().purge(now_ns()).map_err(|error| refusal(RefusalReason::Closed, error.to_string()))
+    }
+
+    /// Copies the unresolved items to the end of the WAL and releases the originals.
+    fn compact(&self, when: Compaction) -> Result<(), Refusal> {
         let log = self.log();
         let view = LogView::live(log).map_err(read_failed)?;
         // The segment that holds the cursor is kept whole, including its released items.
@@ -201,7 +213,8 @@ impl QuarantineLog {
         for item in unresolved(&view)? {
             needed += item?.frame.payload.len() as u64;
         }
-        if held.saturating_sub(needed) < GARBAGE_BYTES_MIN.max(held / GARBAGE_DIVISOR) {
+        let garbage_min = if when == Compaction::Always { 1 } else { GARBAGE_BYTES_MIN.max(held / GARBAGE_DIVISOR) };
+        if held.saturating_sub(needed) < garbage_min {
             return Ok(());
         }
 

@@ -1,25 +1,24 @@
 //! Implements `loadgen in-cluster`, which sends logs to a release's Service at rising rates, and measures its replicas.
 //!
+//! It runs in several pods, of which the first one measures. It ends at the first rate that is too high.
+//!
 //! The results go to standard output, and each line begins with the name of its file, because a finished Job keeps
 //! only its log. The load goes only to a Service in the pod's own namespace. Limitation: the replicas count the logs
 //! of all senders, so other traffic adds to the delivered records, and can hide a loss of the same size.
 
+mod ceiling;
 mod replicas;
+mod senders;
 
+use crate::http_get;
 use crate::report::output::{csv, grouped};
-use crate::run::{self, Live};
-use crate::summary::Summary;
-use crate::{Endpoint, Protocol, Signal, http_get};
 use anyhow::{Context, bail};
 use replicas::{CPU, DAMAGED, MEMORY, QUARANTINED, Replicas, SENT, UNWANTED, Values, WAITING};
+use senders::{Load, Senders, Totals};
 use serde::Serialize;
-use std::net::{SocketAddr, ToSocketAddrs};
-use std::sync::Arc;
+use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 use std::time::{Duration, Instant};
-use tokio::runtime::Runtime;
 
-/// The `service.name` by which queries and rules find the records.
-const SERVICE_NAME: &str = "bulkhead-load-test";
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Debug, clap::Args)]
@@ -40,9 +39,18 @@ pub struct Options {
     /// The duration of each step in seconds. The backlog then gets as long again to be delivered.
     #[arg(long, default_value_t = 120, value_parser = clap::value_parser!(u64).range(10..=86_400))]
     seconds: u64,
-    /// The number of connections. Each step opens new ones, which also reach new replicas.
+    /// The number of connections of all pods together.
     #[arg(long, default_value_t = 24, value_parser = clap::value_parser!(u16).range(1..=1_024))]
     senders: u16,
+    /// The number of pods that run this command.
+    #[arg(long, default_value_t = 1, requires = "first_pod", value_parser = clap::value_parser!(u16).range(1..=128))]
+    pods: u16,
+    /// The headless Service of the pod with the index 0, and a port on which that pod waits for the others.
+    #[arg(long, value_name = "NAME:PORT", value_parser = own_service)]
+    first_pod: Option<String>,
+    /// The index of this pod.
+    #[arg(long, default_value_t = 0)]
+    index: u16,
 }
 
 fn own_service(text: &str) -> Result<String, String> {
@@ -67,6 +75,7 @@ fn resolve(service: &str) -> anyhow::Result<Vec<SocketAddr>> {
 struct Reading {
     at_s: f64,
     accepted: u64,
+    has_refusal: bool,
     replicas: usize,
     values: Values,
 }
@@ -100,24 +109,42 @@ struct Round {
 
 struct LoadTest<'a> {
     options: &'a Options,
-    runtime: Runtime,
+    senders: Senders,
     destination: String,
     replicas: Replicas,
-    live: Arc<Live>,
     started: Instant,
-    accepted: u64,
+}
+
+/// The results of one rate.
+struct Step {
+    round: Round,
+    readings: Vec<Reading>,
+    /// Why the rate is too high, if it is.
+    excess: Option<String>,
+}
+
+/// Starts this pod's own sender, and waits for those of the other pods.
+fn gather_senders(options: &Options) -> anyhow::Result<Senders> {
+    let port = options.first_pod.as_ref().and_then(|address| address.rsplit(':').next()).unwrap_or("0");
+    let listener =
+        TcpListener::bind(format!("[::]:{port}")).or_else(|_| TcpListener::bind(format!("0.0.0.0:{port}")))?;
+    let own = format!("127.0.0.1:{}", listener.local_addr()?.port());
+    let service = options.service.clone();
+    std::thread::spawn(move || senders::follow(&own, &service, 0).inspect_err(|error| eprintln!("{error:#}")));
+    Senders::gather(&listener, options.pods.into())
 }
 
 /// Returns the number of lost records.
 pub fn run(options: &Options) -> anyhow::Result<u64> {
+    if let Some(first_pod) = options.first_pod.as_ref().filter(|_| options.index > 0) {
+        return senders::follow(first_pod, &options.service, options.index).map(|()| 0);
+    }
     let mut test = LoadTest {
         options,
-        runtime: Runtime::new()?,
+        senders: gather_senders(options)?,
         destination: String::new(),
         replicas: Replicas::default(),
-        live: Arc::new(Live::new()?),
         started: Instant::now(),
-        accepted: 0,
     };
     test.destination = test.choose_destination()?;
     println!("summary.md: Logs to `{}`, for {} s at each rate.\nsummary.md: ", test.destination, options.seconds);
@@ -129,8 +156,10 @@ pub fn run(options: &Options) -> anyhow::Result<u64> {
 
     let mut lost = 0;
     let mut delivered = 0;
+    let mut accepted = 0;
+    let mut result = "No rate was too high.".to_owned();
     for (step, &rate) in options.rates.iter().enumerate() {
-        let (round, readings) = test.step(step, rate)?;
+        let Step { round, readings, excess } = test.step(rate)?;
         let samples: Vec<Sample> = readings.windows(2).map(|pair| test.sample(rate, &pair[0], &pair[1])).collect();
         for (file, table) in [("samples.csv", csv(&samples)?), ("rounds.csv", csv(&[&round])?)] {
             // Only the first step prints the header.
@@ -141,12 +170,19 @@ pub fn run(options: &Options) -> anyhow::Result<u64> {
         println!("summary.md: {}", round.row());
         lost += round.lost;
         delivered += round.delivered;
+        accepted += round.accepted;
+        if let Some(why) = excess {
+            result = format!("The ceiling is {} records a second: at that rate, {why}.", grouped(rate.into()));
+            break;
+        }
     }
-    if test.accepted == 0 {
+    println!("summary.md: \nsummary.md: {result}");
+
+    if accepted == 0 {
         bail!("{} accepted no record; the load test needs a receiver without TLS and authentication", options.service);
     }
     if delivered == 0 && lost == 0 {
-        bail!("no record was delivered to `{}`; check its backend and its `match`", test.destination);
+        bail!("no record was delivered to `{}`; check its backend and its `where`", test.destination);
     }
     Ok(lost)
 }
@@ -173,12 +209,12 @@ impl Round {
 impl LoadTest<'_> {
     fn choose_destination(&mut self) -> anyhow::Result<String> {
         // A NetworkPolicy can take a moment to admit a new pod.
-        let mut reading = self.read();
+        let mut reading = self.read()?;
         while reading.replicas == 0 || reading.replicas < resolve(&self.options.replicas)?.len() {
             if self.started.elapsed().as_secs() > self.options.seconds {
                 bail!("cannot read /metrics of every replica of {} over plain HTTP", self.options.replicas);
             }
-            reading = self.read();
+            reading = self.read()?;
         }
         let all = reading.values.destinations();
         match (&self.options.destination, &all[..]) {
@@ -189,46 +225,42 @@ impl LoadTest<'_> {
         }
     }
 
-    fn step(&mut self, step: usize, rate: u32) -> anyhow::Result<(Round, Vec<Reading>)> {
-        let address = *resolve(&self.options.service)?.first().context("the Service has no address")?;
-        let duration = Duration::from_secs(self.options.seconds);
-        let connections = usize::from(self.options.senders);
-        let load = run::Options {
-            batch: 500,
-            service: Some(SERVICE_NAME),
-            rate: Some(rate.into()),
-            connections,
-            in_flight: 16,
-            duration,
-            first_sender: (step * connections) as u32,
-            live: Some(self.live.clone()),
-            ..run::Options::new(Endpoint { protocol: Protocol::Grpc, address }, Signal::Logs)
-        };
-
-        let first = self.read();
+    fn step(&mut self, rate: u32) -> anyhow::Result<Step> {
+        let first = Reading { accepted: 0, has_refusal: false, ..self.read()? };
         let mut readings = vec![first.clone()];
-        let sending = self.runtime.spawn(run::run(load, tokio::sync::watch::channel(false).1));
-        while !sending.is_finished() {
-            readings.push(self.read());
-        }
-        let sent = self.runtime.block_on(sending)??;
-        let quarter = readings.len() / 4;
-        let (from, to) = (readings[quarter].clone(), readings[readings.len() - 1 - quarter].clone());
+        let Options { seconds, senders, .. } = *self.options;
+        self.senders.start(Load { rate: rate.into(), seconds, connections: senders.into() })?;
 
-        let deadline = Instant::now() + duration;
+        let mut excess = None;
+        while self.senders.totals()?.is_sending {
+            readings.push(self.read()?);
+            if excess.is_none() {
+                excess = ceiling::reason(&readings, rate);
+            }
+            if excess.is_some() {
+                self.senders.stop()?;
+            }
+        }
+        let sent = self.senders.totals()?;
+        let quarter = readings.len() / 4;
+        let middle = [quarter, readings.len() - 1 - quarter].map(|at| readings[at].clone());
+
+        let deadline = Instant::now() + Duration::from_secs(seconds);
         loop {
-            let last = self.read();
-            let round = self.round(self.sample(rate, &from, &to), &sent, &first, &last);
-            let handled = round.delivered + self.growth(UNWANTED, &first, &last) as u64;
+            let last = self.read()?;
+            let round = self.round(self.sample(rate, &middle[0], &middle[1]), sent, &first, &last);
+            let is_handled = round.delivered + self.growth(UNWANTED, &first, &last) as u64 >= round.accepted;
             readings.push(last);
-            if handled >= round.accepted || Instant::now() > deadline {
-                return Ok((round, readings));
+            if is_handled || Instant::now() > deadline {
+                let remains = !is_handled && round.backlog_at_end > first.values.get(WAITING, &self.destination) as u64;
+                let excess = excess.or_else(|| remains.then(|| format!("`{}` kept a backlog", self.destination)));
+                return Ok(Step { round, readings, excess });
             }
         }
     }
 
     /// Waits for the next sample, and reads the replicas that respond.
-    fn read(&mut self) -> Reading {
+    fn read(&mut self) -> anyhow::Result<Reading> {
         std::thread::sleep(SAMPLE_INTERVAL);
         let mut pages = Vec::new();
         let mut silent = Vec::new();
@@ -241,9 +273,9 @@ impl LoadTest<'_> {
                 }
             }
         }
-        self.accepted += self.live.take().0;
+        let Totals { accepted, has_refusal, .. } = self.senders.totals()?;
         let values = self.replicas.update(&pages, &silent);
-        Reading { at_s: self.started.elapsed().as_secs_f64(), accepted: self.accepted, replicas: pages.len(), values }
+        Ok(Reading { at_s: self.started.elapsed().as_secs_f64(), accepted, has_refusal, replicas: pages.len(), values })
     }
 
     fn growth(&self, metric: &'static str, from: &Reading, to: &Reading) -> f64 {
@@ -264,18 +296,18 @@ impl LoadTest<'_> {
         }
     }
 
-    fn round(&self, middle: Sample, sent: &Summary, first: &Reading, last: &Reading) -> Round {
+    fn round(&self, middle: Sample, sent: Totals, first: &Reading, last: &Reading) -> Round {
         let [delivered, waiting, unwanted, quarantined, damaged] =
             [SENT, WAITING, UNWANTED, QUARANTINED, DAMAGED].map(|metric| self.growth(metric, first, last));
-        let missing = sent.acked as f64 - delivered - waiting - unwanted;
+        let missing = sent.accepted as f64 - delivered - waiting - unwanted;
         Round {
             middle,
-            accepted: sent.acked,
-            failed: sent.refused + sent.broken,
+            accepted: sent.accepted,
+            failed: sent.failed,
             delivered: delivered as u64,
             lost: missing.max(quarantined + damaged) as u64,
             backlog_at_end: last.values.get(WAITING, &self.destination) as u64,
-            p99_ms: sent.acked_latency_us.p99 as f64 / 1e3,
+            p99_ms: sent.p99_us as f64 / 1e3,
         }
     }
 }

@@ -13,32 +13,41 @@ pub(super) const WAITING: &str = "bulkhead_waiting_records";
 pub(super) const UNWANTED: &str = "bulkhead_destination_unwanted_records_total";
 pub(super) const QUARANTINED: &str = "bulkhead_quarantined_records_total";
 pub(super) const DAMAGED: &str = "bulkhead_destination_damaged_records_total";
+pub(super) const WAL_FILL: &str = "bulkhead_wal_fill_ratio";
 
 /// The values of logs and of the process, by metric and destination. Those of the process have an empty destination.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Values(BTreeMap<(&'static str, String), f64>);
+pub(super) struct Values {
+    sums: BTreeMap<(&'static str, String), f64>,
+    /// The highest value of any replica.
+    pub(super) wal_fill: f64,
+}
 
 impl Values {
     fn parse(page: &str) -> Values {
         let mut values = Values::default();
         for (series, value) in page.lines().filter_map(|line| line.rsplit_once(' ')) {
             let (name, labels) = series.split_once('{').unwrap_or((series, ""));
-            let wanted = [START, CPU, MEMORY, SENT, WAITING, UNWANTED, QUARANTINED, DAMAGED];
+            let wanted = [START, CPU, MEMORY, SENT, WAITING, UNWANTED, QUARANTINED, DAMAGED, WAL_FILL];
             let Some(name) = wanted.into_iter().find(|wanted| *wanted == name) else { continue };
             if label(labels, "signal").is_none_or(|signal| signal == "logs") {
                 let destination = label(labels, "destination").unwrap_or_default().to_owned();
-                *values.0.entry((name, destination)).or_default() += value.parse().unwrap_or(0.0);
+                *values.sums.entry((name, destination)).or_default() += value.parse().unwrap_or(0.0);
             }
         }
         values
     }
 
     pub(super) fn get(&self, metric: &'static str, destination: &str) -> f64 {
-        self.0.get(&(metric, destination.to_owned())).copied().unwrap_or_default()
+        self.sums.get(&(metric, destination.to_owned())).copied().unwrap_or_default()
+    }
+
+    pub(super) fn sent_since(&self, earlier: &Values, destination: &str) -> f64 {
+        self.get(SENT, destination) - earlier.get(SENT, destination)
     }
 
     pub(super) fn destinations(&self) -> Vec<String> {
-        self.0
+        self.sums
             .keys()
             .filter(|(metric, to)| *metric == SENT && to != "view/local")
             .map(|(_, destination)| destination.clone())
@@ -59,7 +68,7 @@ impl Replicas {
     /// it is `silent`, which means that it exists and has not responded.
     pub(super) fn update(&mut self, pages: &[(SocketAddr, String)], silent: &[SocketAddr]) -> Values {
         for ((address, _), values) in &mut self.0 {
-            values.0.retain(|(metric, _), _| metric.ends_with("_total") || silent.contains(address));
+            values.sums.retain(|(metric, _), _| metric.ends_with("_total") || silent.contains(address));
         }
         for (address, page) in pages {
             let values = Values::parse(page);
@@ -67,8 +76,11 @@ impl Replicas {
         }
 
         let mut sums = Values::default();
-        for (key, value) in self.0.values().flat_map(|values| &values.0) {
-            *sums.0.entry(key.clone()).or_default() += value;
+        for values in self.0.values() {
+            for (key, value) in &values.sums {
+                *sums.sums.entry(key.clone()).or_default() += value;
+            }
+            sums.wal_fill = sums.wal_fill.max(values.get(WAL_FILL, ""));
         }
         sums
     }

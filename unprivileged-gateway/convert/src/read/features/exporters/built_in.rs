@@ -8,6 +8,7 @@ use crate::graph::{Action, Job, Signal, SourceKind, Test, within};
 use crate::read::features::process::put;
 use crate::read::features::relabel::{self, Rule};
 use crate::read::features::scrape_job;
+use crate::report::Cost;
 use crate::value::{Text, Value};
 use crate::yaml_output::{Map, Yaml};
 
@@ -184,7 +185,7 @@ fn select_series(conversion: &mut Conversion, part: SourceSection<'_>, section: 
     if only.is_empty() {
         let names = COLLECTORS.map(|(name, _)| name).join(", ");
         let what = format!("the built-in host metrics have the same names, but only the collectors {names}");
-        conversion.changed(part, what, "run node_exporter for others, such as netclass and nvme");
+        conversion.costly(Cost::Missing, part, what, "run node_exporter for others, such as netclass and nvme");
     }
     let is_off = |name: &str| {
         let is_in = |names: &[Text]| names.iter().any(|other| other.plain() == Some(name));

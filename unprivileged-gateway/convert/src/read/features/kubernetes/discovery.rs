@@ -4,6 +4,7 @@
 //! over.
 
 use crate::conversion::{Conversion, SourceSection};
+use crate::report::Cost;
 use crate::value::{Piece, Text};
 use crate::yaml_output::{Map, Yaml};
 
@@ -50,7 +51,7 @@ pub(crate) fn role_job(conversion: &mut Conversion, part: SourceSection<'_>) -> 
             if is_own {
                 out.put("own_namespace", Yaml::word(true));
                 let fix = "install the gateway in the old namespace, or list that one below `namespaces`";
-                conversion.changed(limits, "`own_namespace` now means the namespace of the gateway", fix);
+                conversion.costly(Cost::Missing, limits, "`own_namespace` now means the namespace of the gateway", fix);
             }
         }
     }
@@ -101,7 +102,12 @@ pub(crate) fn api_server(conversion: &mut Conversion, part: SourceSection<'_>) {
         } else {
             kubernetes.put("kubeconfig", file);
             let what = "its kubeconfig is used for all of the gateway's discovery";
-            conversion.changed(part, what, "run a second gateway if other components watched another cluster");
+            conversion.costly(
+                Cost::Missing,
+                part,
+                what,
+                "run a second gateway if other components watched another cluster",
+            );
         }
     }
     let server = conversion.text(part, "api_server").filter(|server| !server.is_empty());

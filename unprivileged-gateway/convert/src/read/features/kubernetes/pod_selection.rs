@@ -142,14 +142,6 @@ pub(crate) fn write(conversion: &mut Conversion) {
     if built_in.is_none() {
         let what = format!("lines of pods get the built-in labels `{}`", POD_LABELS.join("`, `"));
         conversion.changed(part, what, "list only the labels that you want in `logs.pods.labels`");
-    } else if all.iter().any(|source| source.reader == Reader::Api) {
-        conversion.changed(
-            part,
-            "lines of pods also get `filename` and the name of their node as structured metadata",
-            "",
-        );
-    } else {
-        conversion.changed(part, "lines of pods also get the name of their node as structured metadata", "");
     }
 
     let keys = conversion.graph.sources.entry(SourceKind::Pods).keys();

@@ -59,7 +59,7 @@ pub(crate) fn for_logs(
         if reader == Reader::Files && compare::path_misses_static_pods(conversion, rules) {
             own.insert(0, without_static_pods());
             let what = "a new rule drops static pods, such as etcd, because the old `__path__` did not find their logs";
-            conversion.changed(part, what, "delete that rule to read them");
+            conversion.detail(part, what);
         }
         let consumer = if reader == Reader::Api { Consumer::Api(part.id) } else { Consumer::Files };
         compare::rules(conversion, part, consumer, rules, &with_labels_of(reader, part.id, own.clone()));

@@ -70,13 +70,6 @@ pub(super) fn put_all(
         let what = format!("its records also get these built-in labels: `{}`", new.join("`, `"));
         conversion.changed(part, what, "check queries that group by all labels");
     }
-    let metadata = match kind {
-        SourceKind::Journal | SourceKind::Push => "`detected_level`",
-        SourceKind::Syslog => "`detected_level` and `sender_address`",
-        SourceKind::Docker => "`detected_level`, `container_id` and `filename`",
-        _ => return,
-    };
-    conversion.changed(part, format!("its records also get the structured metadata {metadata}"), "");
 }
 
 /// Gives the records of these sources a constant attribute. Its name need not be valid for a label.

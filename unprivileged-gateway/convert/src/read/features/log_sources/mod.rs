@@ -104,11 +104,6 @@ impl Sources {
 pub(crate) fn pods(conversion: &mut Conversion, part: SourceSection<'_>) {
     conversion.graph.sources.entry(SourceKind::Pods).section.note(part.id);
     conversion.kept(part, "logs.pods");
-    report_levels(conversion, part);
-}
-
-pub(crate) fn report_levels(conversion: &mut Conversion, part: SourceSection<'_>) {
-    conversion.changed(part, "a line that shows a level gets it as `detected_level`, or as its severity in OTLP", "");
 }
 
 /// Enables the collection of pod logs, and converts the rules that select and label the pods.

@@ -239,7 +239,8 @@ impl Encoder {
         let mut fields = Fields(b.get(from..).ok_or(WireError::Short)?);
         let mut stream = None;
         let mut rejected_scope: Option<Arc<[u8]>> = None;
-        let alloy_scope = encoded.alloy.as_ref().and_then(|resource| resource.scope(scope));
+        let alloy_scope =
+            encoded.alloy.as_ref().and_then(|resource| resource.scope(scope, self.options.limits.line_bytes));
         loop {
             let at = b.len() - fields.0.len();
             let record = match fields.next() {

@@ -54,7 +54,8 @@ pub fn run(task: &ConvertRequest, out: &mut dyn Write, err: &mut dyn Write) -> i
         converted.report += &targets.markdown(names);
         converted.losses.extend(targets.losses().into_iter().map(|loss| format!("{names}: {loss}")));
     }
-    for (path, text) in [(&task.output, &converted.yaml), (&task.report, &converted.report)] {
+    let files = [(&task.output, &converted.yaml), (&task.report, &converted.report), (&task.trial, &converted.trial)];
+    for (path, text) in files {
         if let Some(path) = path
             && let Err(e) = std::fs::write(path, text)
         {

@@ -137,7 +137,6 @@ pub(super) fn verified(response: &VerifyResponse, out: &mut dyn Write) -> io::Re
     Ok(())
 }
 
-/// Prints the output of `gateway wal forget`.
 pub(super) fn signal_purged(response: &api::SignalPurgeResponse, out: &mut dyn Write) -> io::Result<()> {
     let (deleted, kept) = if response.is_confirmed { ("deleted", "kept") } else { ("would delete", "would keep") };
     let signal = printable(&response.signal, TEXT_CHARS_MAX);
@@ -153,7 +152,7 @@ pub(super) fn signal_purged(response: &api::SignalPurgeResponse, out: &mut dyn W
             let why = if needed_by.is_empty() {
                 "that are still in use".to_owned()
             } else {
-                format!("until {needed_by} has its backlog")
+                format!("that are not yet delivered to {needed_by}")
             };
             writeln!(out, "{name}: {kept} {} {why}; repeat the command later", counted(purged.kept_records, "record"))?;
         }
@@ -164,6 +163,7 @@ pub(super) fn signal_purged(response: &api::SignalPurgeResponse, out: &mut dyn W
     Ok(())
 }
 
+/// Prints the output of `gateway wal forget`.
 pub(super) fn forgotten(response: &ForgetResponse, out: &mut dyn Write) -> io::Result<()> {
     for log in &response.logs {
         writeln!(

@@ -12,6 +12,7 @@ fn converted(files: &[(&str, &str)], input: &str) -> (Exit, String, String, Stri
     }
     let report = dir.path().join("report.md");
     let task = ConvertRequest {
+        trial: None,
         from: SourceFormat::Alloy,
         files: vec![dir.path().join(input)],
         output: None,
