@@ -104,7 +104,7 @@
       secrets: [ a ]
       config: { http: { tls: { cert_file: /etc/bulkhead/secrets/a/cert, key_file: /etc/bulkhead/secrets/a/key } } }
 - { says: "/loadTest/rates/0", values: { loadTest: { rates: [ 5x ] } } }
-- says: "they lack collector.config.send.loki.pods"
+- says: "variables for, collector.config.send.loki.pods"
   values:
     existingSecret: a
     send: { loki: { all: { url: "http://loki/loki/api/v1/push" } } }
@@ -112,3 +112,18 @@
       sendThroughGateway: true
       edgeSecret: edge
       config: { send: { loki: { pods: { url: "http://loki/loki/api/v1/push", tenant: pods } } } }
+- says: "variables for, collector.config.send.loki.a"
+  values:
+    existingSecret: a
+    gateway: { extraEnv: [ { name: LOKI, value: a } ], config: { send: { loki: { a: { url: "http://${LOKI}/push" } } } } }
+    collector: { sendThroughGateway: true, edgeSecret: edge, config: { send: { loki: { a: { url: "http://${LOKI}/push" } } } } }
+- says: "other values for the variables of"
+  values:
+    existingSecret: a
+    send: { loki: { a: &of_node { url: "http://loki/push", external_labels: { node: "${K8S_NODE_NAME}" } } } }
+    collector: { sendThroughGateway: true, edgeSecret: edge, config: { send: { loki: { a: *of_node } } } }
+- says: "send.loki.audit would also get"
+  values:
+    existingSecret: a
+    send: { loki: { a: { url: "http://loki/push" }, audit: { url: "http://audit/push" } } }
+    collector: { sendThroughGateway: true, edgeSecret: edge, config: { send: { loki: { a: { url: "http://loki/push" } } } } }

@@ -36,20 +36,31 @@
 
 {{/*
 Called with a dict of `root` and a collector's `config`, from which it removes the destinations that the replicas have
-too. Any other backend is an error, because it would get the records from both, or lose them with the node.
+too. It fails if a backend would get other records than before, or would still lose them with the node.
 */}}
 {{- define "bulkhead.leaveToReplicas" -}}
 {{- $send := .config.send | default dict -}}
 {{- $logs := .config.logs | default dict -}}
 {{- $hasOtlpLogs := or (hasKey (.config.receive | default dict) "otlp") (hasKey $logs "journal") (hasKey $logs "journals") -}}
-{{- range $kind, $destinations := omit $send "edge" "prometheus" -}}
-{{- $replicas := include "bulkhead.config" (dict "root" $.root "component" "gateway") | fromYaml -}}
+{{- $hasSameVariables := eq (toJson (pick .root.Values.gateway "extraEnv" "envFrom")) (toJson (pick .root.Values.collector "extraEnv" "envFrom")) -}}
+{{- range $kind, $destinations := ternary (omit $send "edge" "prometheus") dict .root.Values.gateway.enabled -}}
+{{- $replicas := dig "send" $kind dict (include "bulkhead.config" (dict "root" $.root "component" "gateway") | fromYaml) -}}
+{{- $others := deepCopy $replicas -}}
 {{- range $name, $destination := $destinations -}}
 {{- $own := include "bulkhead.comparable" (list $destination $hasOtlpLogs) -}}
-{{- $isShared := false -}}
-{{- range dig "send" $kind dict $replicas }}{{ if eq $own (include "bulkhead.comparable" (list . $hasOtlpLogs)) }}{{ $isShared = true }}{{ end }}{{ end -}}
-{{- if and (not $isShared) $.root.Values.gateway.enabled -}}
-{{- fail (printf "with collector.sendThroughGateway the replicas deliver all records, but they lack collector.config.send.%s.%s or have other settings for it: move it to the top-level send, with a `where` if it is only for some records, and move its variables and volumes to the gateway" $kind $name) -}}
+{{- $twin := "" -}}
+{{- range $key, $_ := $replicas }}{{ if eq $own (include "bulkhead.comparable" (list . $hasOtlpLogs)) }}{{ $twin = $key }}{{ end }}{{ end -}}
+{{- $refusal := printf "with collector.sendThroughGateway the replicas deliver all records, but %%s collector.config.send.%s.%s: %%s" $kind $name -}}
+{{- if regexMatch "\\$\\{(K8S_NODE_NAME|HOSTNAME|POD_NAME[^S]|POD_IP)" $own -}}
+{{- fail (printf $refusal "they have other values for the variables of" "set that label in a stage of collector.config.process, and move the destination to the top-level send") -}}
+{{- else if or (not $twin) (and (contains "${" $own) (not $hasSameVariables)) -}}
+{{- fail (printf $refusal "they lack, or have other settings or variables for," "move it to the top-level send, under a name that gateway.config.send does not have, and give the gateway its variables and volumes. Then give each destination of this kind a `where` for its records") -}}
+{{- end -}}
+{{- $_ := unset $others $twin -}}
+{{- end -}}
+{{- range $name, $other := $others -}}
+{{- if and $destinations (not $other.where) (ne $kind "otlp") -}}
+{{- fail (printf "with collector.sendThroughGateway, the replicas' send.%s.%s would also get the records of the node agents: give it a `where`, or delete collector.config.send.%s if that is intended" $kind $name $kind) -}}
 {{- end -}}
 {{- end -}}
 {{- $_ := unset $send $kind -}}

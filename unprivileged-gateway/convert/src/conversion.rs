@@ -69,6 +69,9 @@ pub(crate) enum ExportedSecret {
     Elsewhere(String),
 }
 
+/// The secret files that have been assigned, each with its position in the old file.
+pub(crate) type SecretFiles = BTreeMap<String, Position>;
+
 /// The graph and the report so far, and what the readers need to remember.
 #[derive(Default)]
 pub(crate) struct Conversion {
@@ -76,8 +79,7 @@ pub(crate) struct Conversion {
     pub(crate) graph: Graph,
     /// The exported secrets, by the ID of their component.
     pub(crate) kept: BTreeMap<String, ExportedSecret>,
-    /// The secret files that have been assigned, each with its position in the old file.
-    files: BTreeMap<String, Position>,
+    pub(crate) files: SecretFiles,
     /// The IDs under which a whole section has been reported as lost.
     lost_sections: BTreeSet<String>,
     /// The labels that stages give to lines.
@@ -121,7 +123,7 @@ impl Conversion {
     }
 
     pub(crate) fn has_secrets(&self) -> bool {
-        !self.files.is_empty()
+        self.report.of(ItemStatus::Secret).next().is_some()
     }
 
     /// Adds a destination for a part and reports it. Returns its ID.
@@ -384,7 +386,8 @@ impl Conversion {
     /// Returns the file with the hash key, which all stages share.
     pub(crate) fn hash_key(&mut self, part: SourceSection<'_>) -> String {
         let path = self.secret_path("process-key");
-        if self.files.insert("process-key".to_owned(), part.at).is_none() {
+        let is_reported = self.report.of(ItemStatus::Secret).any(|item| item.what.contains(&path));
+        if !is_reported {
             let fix = "store the same secret there on every gateway, for example from `openssl rand -hex 32`";
             self.report.add(ItemStatus::Secret, part.at, part.id, format!("`{path}`"), fix);
         }

@@ -17,7 +17,7 @@ mod unit;
 mod value;
 mod yaml_output;
 
-use conversion::{Conversion, SourceSection};
+use conversion::{Conversion, SecretFiles, SourceSection};
 use lower::chart;
 use read::input::{self, Document};
 use read::wrapped::{self, Program};
@@ -119,11 +119,13 @@ fn convert_files(
     let mut chosen = input::choose(files, from, inputs).map_err(|error| vec![error])?;
     let releases = std::mem::take(&mut chosen.releases);
     let is_for_chart = chosen.values.is_some();
-    let (mut document, mut report) = convert_chosen(files, chosen, surroundings)?;
+    // The releases share one Secret, in which each of their secrets needs its own name.
+    let mut secrets = SecretFiles::new();
+    let (mut document, mut report) = convert_chosen(files, chosen, surroundings, &mut secrets)?;
 
     for release in releases {
         let at = release.values.as_ref().map(|(at, _)| *at).unwrap_or_default();
-        let (values, own_report) = convert_chosen(files, release, surroundings)?;
+        let (values, own_report) = convert_chosen(files, release, surroundings, &mut secrets)?;
         report.join(own_report);
         chart::releases::join(&mut document, values, at, &mut report);
     }
@@ -137,8 +139,10 @@ fn convert_chosen(
     files: &mut Files,
     chosen: input::Chosen,
     Surroundings { dir, read, send_to }: Surroundings<'_>,
+    secrets: &mut SecretFiles,
 ) -> Result<(Map, Report), Vec<SyntaxError>> {
     let mut conversion = if chosen.values.is_some() { chart::start() } else { Conversion::default() };
+    conversion.files = std::mem::take(secrets);
     for note in chosen.notes {
         conversion.report.add(note.status, note.at, &note.part, note.what, note.fix);
     }
@@ -166,7 +170,7 @@ fn convert_chosen(
                 flat.map_err(|all| all.into_iter().map(|it| wrapped::with_hint(files, it)).collect::<Vec<_>>())?;
             conversion.host_variable = chosen.values.as_ref().map(|(_, values)| chart::host_variable(values));
             flat.name_host(conversion.host_variable());
-            return Ok(lowered(alloy::convert(flat, conversion), chosen.values));
+            return Ok(lowered(alloy::convert(flat, conversion), chosen.values, secrets));
         }
     };
     let documents = input::documents(&mut conversion, chosen.parts, dir);
@@ -174,15 +178,16 @@ fn convert_chosen(
     for (at, body) in &documents {
         conversion.finish(SourceSection { id: chosen.program.name(), at: *at, body }, &[]);
     }
-    Ok(lowered(conversion, chosen.values))
+    Ok(lowered(conversion, chosen.values, secrets))
 }
 
 /// Returns the result for the graph of a conversion. With the `values` of Alloy's chart, it is the values of ours.
-fn lowered(mut conversion: Conversion, values: Option<Document>) -> (Map, Report) {
+fn lowered(mut conversion: Conversion, values: Option<Document>, secrets: &mut SecretFiles) -> (Map, Report) {
     lower::complete(&mut conversion);
     let document = match values {
         Some((at, values)) => chart::convert(&mut conversion, at, values),
         None => lower::verified(&conversion.graph, RESULT, &mut conversion.report),
     };
+    *secrets = conversion.files;
     (document, conversion.report)
 }

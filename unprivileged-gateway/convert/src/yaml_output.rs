@@ -132,9 +132,9 @@ impl Map {
     }
 
     /// Moves an entry to another map, with its comments.
-    pub(crate) fn move_to(&mut self, key: &str, other: &mut Map) {
+    pub(crate) fn move_to(&mut self, key: &str, other: &mut Map, new_key: &str) {
         if let Some(at) = self.index.get(key) {
-            *other.slot(key) = self.lines[*at].clone();
+            *other.slot(new_key) = MapEntry { key: new_key.to_owned(), ..self.lines[*at].clone() };
             self.remove(key);
         }
     }

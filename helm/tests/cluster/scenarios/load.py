@@ -97,8 +97,8 @@ def load_test(trial: Trial) -> None:
     check_end(start("limited", rates=f"{LIMIT // 2},{LIMIT * 4},1M"), 0)
     result = (trial.directory / "limited/summary.md").read_text().splitlines()[-1]
     trial.notes.append(result)
-    found = re.fullmatch(r"The ceiling is 4,000 .* while it took ([\d,]+) a second\.", result)
-    trial.check(found and LIMIT / 2 < int(found[1].replace(",", "")) < LIMIT * 2, f"the result is: {result}")
+    found = re.fullmatch(r"The ceiling is 4,000 .* and took ([\d,]+) a second\.", result)
+    trial.check(found and 0.75 < int(found[1].replace(",", "")) / LIMIT < 1.25, f"the result is: {result}")
     application.finish()
     arrived = backend.state()["lines"]["bulkhead-load-test"]
 

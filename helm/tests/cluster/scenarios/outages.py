@@ -133,7 +133,7 @@ def through_gateway(trial: Trial) -> None:
 
 
 @scenario(alone=True)
-def converted_through_gateway(trial: Trial) -> None:
+def converted_node_loss(trial: Trial) -> None:
     """With converted values and one more setting, a node that is lost in a long outage costs only its last lines."""
     trial.require_local("it kills processes and deletes files on a node")
     values, _ = converted.convert(trial)
@@ -144,7 +144,7 @@ def converted_through_gateway(trial: Trial) -> None:
     started, writer = time.monotonic(), Writer(trial, "writer")
 
     def is_long() -> bool:
-        ages = (release.metric(pod, "bulkhead_backlog_seconds") for pod in release.pods())
+        ages = (release.metric(pod, "bulkhead_oldest_waiting_seconds", "loki/", "logs") for pod in release.pods())
         return max(ages) > OUTAGE_SECONDS and time.monotonic() > started + OUTAGE_SECONDS
 
     wait_for("a long outage", is_long, 2 * OUTAGE_SECONDS)

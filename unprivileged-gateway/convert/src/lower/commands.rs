@@ -33,10 +33,10 @@ pub(super) fn write(conversion: &mut Conversion) {
     }
     probe(conversion);
     if is_in_chart {
-        let install =
-            "helm install bulkhead helm/bulkhead -n NAMESPACE --set global.imageRegistry=REGISTRY -f values.yaml";
+        let install = "helm install bulkhead helm/bulkhead -n NAMESPACE --set global.imageRegistry=REGISTRY \
+            -f values.yaml -f trial.yaml";
         let about = "Save the result as `values.yaml`, and install the chart in the namespace of the old release. \
-            While that runs too, also pass the file that `--trial` writes.";
+            `--trial` writes `trial.yaml`. Other keys that this report names are below a workload's `config`.";
         return conversion.report.command(about, [install]);
     }
     web_ui(conversion);

@@ -61,3 +61,8 @@ collector:
 # the chart's other workload; pass the values of your other release too in order to configure it
 gateway:
   enabled: false
+  config:
+    receive:
+      otlp: null
+    scrape:
+      self: null

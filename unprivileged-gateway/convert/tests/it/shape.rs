@@ -45,16 +45,28 @@ fn the_deployment_shares_its_destinations_and_has_a_short_report() {
     assert!(position("PodMonitors") < position("any file") && position("six hours") < position("colon"));
 }
 
-#[test]
-fn a_destination_stays_with_its_workload_if_it_would_get_other_records() {
-    let other = LOKI.replace("http://loki/", "http://other/");
-    let result = converted(&[
-        &release("deployment", &format!("{OTLP}{LOKI}"), ""),
-        &release("daemonset", &format!("{PODS}{other}"), ""),
-    ]);
+fn pair(of_gateway: &str, of_collector: &str) -> Converted {
+    let [gateway, collector] = [format!("{OTLP}{of_gateway}"), format!("{PODS}{of_collector}")];
+    converted(&[&release("deployment", &gateway, ""), &release("daemonset", &collector, "")])
+}
 
-    assert!(!result.yaml.contains("\nsend:"), "{}", result.yaml);
+#[test]
+fn different_destinations_keep_their_records_also_if_the_replicas_deliver_all() {
+    let with_password =
+        |word: &str| LOKI.replace("url", &format!("basic_auth {{\nusername = \"a\"\npassword = \"{word}\"\n}}\nurl"));
+    let result = pair(&with_password("one"), &with_password("two"));
+
+    let (shared, workloads) = result.yaml.split_once("\ngateway:").expect("there is a gateway");
+    assert!(shared.contains("w-nodes:") && shared.contains("source: \"pods|"), "{shared}");
+    assert!(shared.contains("w-password-2") && workloads.contains("w-password\n"), "{}", result.yaml);
+    assert!(workloads.contains("not: \"pods|") && workloads.matches("send:").count() == 1, "{workloads}");
     assert_eq!(result.trial.matches("collector: bulkhead").count(), 2);
+}
+
+#[test]
+fn a_destination_that_names_its_node_stays_with_the_node_agents() {
+    let of_node = LOKI.replace("endpoint", "external_labels = { node = sys.env(\"HOSTNAME\") }\nendpoint");
+    assert!(!pair(&of_node, &of_node).yaml.contains("\nsend:"));
 }
 
 #[test]

@@ -41,7 +41,7 @@ fn a_pattern_for_dockers_files_becomes_the_containers_and_keeps_their_format() {
 #[test]
 fn a_source_moves_to_the_workload_that_can_run_it() {
     let result = check(&values("deployment", &format!("{PODS}{LOKI}")), &["collector: config: ", "logs: pods:"], &[]);
-    assert!(result.ends_with("gateway: enabled: false"), "{result}");
+    assert!(result.contains("gateway: enabled: false config: receive: otlp: null"), "{result}");
     for controller in ["daemonset", "deployment"] {
         let result = check(&values(controller, &format!("{PODS}{EVENTS}{LOKI}")), &[], &[]);
         let (gateway, collector) = result.split_once("collector:").unwrap();

@@ -114,7 +114,14 @@ pub(crate) fn convert(conversion: &mut Conversion, start: Position, values: Body
         result.put("collector", out);
     }
     if let Some(unused) = ["gateway", "collector"].into_iter().find(|name| !result.has(name)) {
-        result.at(&[unused]).put("enabled", Yaml::word(false));
+        let mut out = Map::default();
+        out.put("enabled", Yaml::word(false));
+        if unused == "gateway" {
+            // `collector.sendThroughGateway` needs replicas that can deliver, and that receive nothing else.
+            out.put("config", own_config(Map::default(), &GATEWAY_DEFAULTS));
+            out = old.complete(conversion, false, &ProbeFiles::default(), out);
+        }
+        result.put(unused, out);
         let note = "the chart's other workload; pass the values of your other release too in order to configure it";
         result.note(unused, note);
     }
@@ -270,7 +277,7 @@ fn rest(conversion: &mut Conversion, old: OldValues<'_>, result: &mut Map) {
         }
         conversion.without_effect(monitor, "the ServiceMonitor is turned off");
     }
-    unconverted::report(conversion, old);
+    unconverted::report(conversion, old, result);
 }
 
 /// Copies a setting, keeping its types. One with a template is reported instead, because our chart does not render it.

@@ -58,13 +58,27 @@ fn omit_old_labels(conversion: &mut Conversion, OldValues { whole, controller, .
         }
     }
 
+    if let Some(Yaml::Map(annotations)) = out.get_mut("podAnnotations") {
+        let mut keys = Vec::from_iter(annotations.entries().map(|(key, _)| key.to_owned()));
+        keys.retain(|key| key.starts_with("container.") || key.starts_with("kubectl.kubernetes.io/default-"));
+        for key in keys {
+            annotations.remove(&key);
+            conversion.changed(controller, format!("the annotation `{key}` names a container of the old pods"), "");
+        }
+    }
+
+    let labels = out.map(&["podLabels"]).cloned().unwrap_or_default();
     let Some(Yaml::Map(affinity)) = out.get_mut("affinity") else { return };
     let given = ["nameOverride", "fullnameOverride"].map(|key| peek(whole.body, key));
     let names = Vec::from_iter(given.iter().flatten().map(|name| name.opening()).chain(["alloy", "grafana-agent"]));
     for key in ["podAffinity", "podAntiAffinity"] {
         let mut terms = String::new();
         affinity.map(&[key]).inspect(|keys| keys.write(0, &mut terms));
-        if names.iter().any(|name| terms.contains(name)) {
+        // The old and the new pods have the same further labels, so they could not share a node during the trial.
+        let is_selected = |(name, value): (&str, &Yaml)| {
+            terms.contains(name) && value.plain().is_some_and(|value| terms.contains(value))
+        };
+        if names.iter().any(|name| terms.contains(name)) || labels.entries().any(is_selected) {
             affinity.remove(key);
             let what = format!("`{key}` is not converted, because it selects the old pods");
             conversion.changed(controller, what, "the chart spreads the replicas over zones and nodes where it can");
@@ -75,6 +89,14 @@ fn omit_old_labels(conversion: &mut Conversion, OldValues { whole, controller, .
 /// Removes the variables that our chart sets, because the API server refuses a name twice.
 pub(super) fn omit_own_variables(conversion: &mut Conversion, alloy: SourceSection<'_>, out: &mut Map) {
     let Some(Yaml::List(variables)) = out.get_mut("extraEnv") else { return };
+    for variable in variables.iter_mut() {
+        // Without the name of the old container, the variable has the resources of the new one.
+        if let Yaml::Map(keys) = variable
+            && keys.map(&["valueFrom", "resourceFieldRef"]).is_some()
+        {
+            keys.at(&["valueFrom", "resourceFieldRef"]).remove("containerName");
+        }
+    }
     variables.retain(|variable| {
         let keys = variable.map().cloned().unwrap_or_default();
         let name = keys.get("name").and_then(Yaml::plain);

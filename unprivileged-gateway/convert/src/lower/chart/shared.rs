@@ -1,19 +1,24 @@
 //! Moves destinations from the workloads to the top-level `send`, where the manual has them.
 //!
 //! The replicas can then deliver for the node agents, which `collector.sendThroughGateway` needs. Invariant: no
-//! destination gets other records than before. One that only the replicas use stays with them, so that its credentials
-//! are not mounted on every node.
+//! destination gets other records than before, with or without that value. If that cannot be assured, a destination
+//! stays with the node agents, and the chart refuses the value. One that only the replicas use stays with them, so that
+//! its credentials are not mounted on every node.
 
 use super::releases::is_enabled;
+use crate::graph::free_name;
 use crate::yaml_output::{Map, Yaml};
 
 /// The keys of a Loki destination that apply only to records in the form of OTLP.
 const FOR_OTLP: [&str; 2] = ["line", "attribute_labels"];
-/// The sections of a configuration that produce such records, and those that produce each signal.
+/// The sections of a configuration that produce such records, and those that produce other signals.
 const OTLP_LOGS: [&str; 3] = ["receive.otlp", "logs.journal", "logs.journals"];
-const LOGS: [&str; 4] = ["logs", "receive.otlp", "receive.loki", "receive.syslog"];
-const METRICS: [&str; 4] = ["scrape", "receive.otlp", "receive.remote_write", "process"];
+const METRICS: [&str; 3] = ["scrape", "receive.otlp", "receive.remote_write"];
 const PROFILES: [&str; 2] = ["profiles", "receive.otlp"];
+/// Matches the `source` of the logs that a node agent reads on its node.
+const NODE_SOURCES: &str = "pods|files/.*|journal.*";
+/// These variables differ between a node agent and the replica that would deliver for it.
+const POD_VARIABLES: [&str; 4] = ["${K8S_NODE_NAME", "${HOSTNAME", "${POD_NAME", "${POD_IP"];
 const SECRETS: &str = "/etc/bulkhead/secrets/";
 
 pub(crate) fn move_destinations(values: &mut Map) {
@@ -23,7 +28,9 @@ pub(crate) fn move_destinations(values: &mut Map) {
         [has_gateway, _] => {
             let config = values.at(&[if has_gateway { "gateway" } else { "collector" }, "config"]);
             for (kind, name) in destinations(config) {
-                move_entry(config, &kind, &name, &mut shared);
+                if has_gateway || !config.map(&["send", &kind, &name]).is_some_and(names_its_pod) {
+                    move_entry(config, &kind, &name, &mut shared, &name);
+                }
             }
         }
     }
@@ -34,30 +41,79 @@ pub(crate) fn move_destinations(values: &mut Map) {
     }
 }
 
-/// Moves each destination of the node agents that the replicas have too, or that they would send nothing to.
 fn share(values: &mut Map, shared: &mut Map) {
     let [mut gateway, mut collector] = ["gateway", "collector"].map(|name| values.at(&[name, "config"]).clone());
-    let ignored: &[&str] = if has_any(&collector, &OTLP_LOGS) { &[] } else { &FOR_OTLP };
     let environments = ["gateway", "collector"].map(|name| environment(values.at(&[name])));
+    let has_only_node_logs = has_any(&collector, &["logs"]) && !has_any(&collector, &["receive"]);
+    let ignored: &[&str] = if has_any(&collector, &OTLP_LOGS) { &[] } else { &FOR_OTLP };
 
     for (kind, name) in destinations(&collector) {
-        let Some(own) = collector.map(&["send", &kind, &name]).cloned() else { continue };
+        let own = collector.at(&["send", &kind, &name]).clone();
         // The same text may stand for different backends.
-        if environments[0] != environments[1] && needs_its_pod(&Yaml::Map(own.clone())) {
+        if names_its_pod(&own) || (environments[0] != environments[1] && needs_environment(&own.clone().into())) {
             continue;
         }
 
         let of_gateway = gateway.map(&["send", &kind]).cloned().unwrap_or_default();
         let twin = of_gateway.entries().find(|(_, other)| other.map().is_some_and(|it| is_same(it, &own, ignored)));
-        if let Some((twin, _)) = twin {
-            move_entry(&mut gateway, &kind, twin, shared);
-            move_entry(&mut collector, &kind, &name, &mut Map::default());
-        } else if of_gateway.is_empty() && !has_any(&gateway, sources_for(&kind)) {
-            move_entry(&mut collector, &kind, &name, shared);
+        let has_only_logs = kind == "loki" || own.get("signals") == Some(&Yaml::List(vec![Yaml::word("logs")]));
+        // The replicas' other destinations would get the nodes' records too, unless a `where` can tell those apart.
+        let can_be_limited = has_only_logs && has_only_node_logs;
+        let is_unambiguous = can_be_limited || all_have_twins(&of_gateway, collector.at(&["send", &kind]), ignored);
+
+        if let Some((twin, _)) = twin.filter(|_| is_unambiguous) {
+            move_entry(&mut gateway, &kind, twin, shared, twin);
+            move_entry(&mut collector, &kind, &name, &mut Map::default(), &name);
+        } else if (can_be_limited && limit_to_nodes(collector.at(&["send", &kind, &name])))
+            || (of_gateway.is_empty() && !produces_for(&gateway, &kind))
+        {
+            let is_taken = |name: &str| of_gateway.has(name) || shared.map(&[&kind, name]).is_some();
+            let new_name =
+                if is_taken(&name) { free_name(&format!("{name}-nodes"), 0, is_taken) } else { name.clone() };
+            move_entry(&mut collector, &kind, &name, shared, &new_name);
+        }
+    }
+
+    for (kind, name) in destinations(&gateway) {
+        let destination = gateway.at(&["send", &kind, &name]);
+        let has_logs = matches!(destination.get("signals"), Some(Yaml::List(all)) if all.contains(&Yaml::word("logs")));
+        if has_any(&collector, &["logs"]) && (kind == "loki" || has_logs) {
+            exclude_nodes(destination);
         }
     }
     values.at(&["gateway"]).put("config", gateway);
     values.at(&["collector"]).put("config", collector);
+}
+
+/// Returns whether the node agents have each destination of the replicas too.
+fn all_have_twins(of_gateway: &Map, of_collector: &Map, ignored: &[&str]) -> bool {
+    let others = || of_collector.entries().filter_map(|(_, other)| other.map());
+    of_gateway.entries().filter_map(|(_, one)| one.map()).all(|one| others().any(|other| is_same(one, other, ignored)))
+}
+
+/// Keeps the replicas' own records from a destination. Returns false if its `where` does not allow that.
+fn limit_to_nodes(destination: &mut Map) -> bool {
+    match destination.map(&["where"]).and_then(|conditions| conditions.get("source")) {
+        // It names sources of the node agents already, unless it only excludes some.
+        Some(sources) => sources.map().is_none(),
+        None => {
+            destination.at(&["where"]).put("source", Yaml::text(NODE_SOURCES));
+            true
+        }
+    }
+}
+
+fn exclude_nodes(destination: &mut Map) {
+    let conditions = destination.at(&["where"]);
+    let excluded = match conditions.get("source") {
+        None => NODE_SOURCES.to_owned(),
+        Some(Yaml::Map(test)) => {
+            format!("{}|{NODE_SOURCES}", test.get("not").and_then(Yaml::plain).unwrap_or_default())
+        }
+        Some(_) => return,
+    };
+    conditions.at(&["source"]).put("not", Yaml::text(excluded));
+    conditions.note("source", "keeps the lines of the nodes out, if `collector.sendThroughGateway` is set");
 }
 
 /// Returns the kind and the name of each destination. Offered metrics are a port of their workload, and never move.
@@ -70,9 +126,9 @@ fn destinations(config: &Map) -> Vec<(String, String)> {
     all
 }
 
-fn move_entry(config: &mut Map, kind: &str, name: &str, shared: &mut Map) {
+fn move_entry(config: &mut Map, kind: &str, name: &str, shared: &mut Map, new_name: &str) {
     let send = config.at(&["send"]);
-    send.at(&[kind]).move_to(name, shared.at(&[kind]));
+    send.at(&[kind]).move_to(name, shared.at(&[kind]), new_name);
     if send.at(&[kind]).is_empty() {
         send.remove(kind);
     }
@@ -87,12 +143,12 @@ fn is_same(one: &Map, other: &Map, ignored: &[&str]) -> bool {
     keys.all(|key| ignored.contains(&key) || one.get(key) == other.get(key))
 }
 
-fn sources_for(kind: &str) -> &'static [&'static str] {
+/// Returns whether a workload may have records for a kind of destination.
+fn produces_for(config: &Map, kind: &str) -> bool {
     match kind {
-        "loki" => &LOGS,
-        "pyroscope" => &PROFILES,
-        "remote_write" => &METRICS,
-        _ => &["receive", "logs", "scrape", "profiles"],
+        "pyroscope" => has_any(config, &PROFILES),
+        "remote_write" => has_any(config, &METRICS) || config.has("process"),
+        _ => true,
     }
 }
 
@@ -112,11 +168,17 @@ fn environment(workload: &Map) -> [Option<Yaml>; 4] {
     ["extraEnv", "envFrom", "extraVolumes", "extraVolumeMounts"].map(|key| workload.get(key).cloned())
 }
 
+fn names_its_pod(destination: &Map) -> bool {
+    let mut text = String::new();
+    destination.write(0, &mut text);
+    POD_VARIABLES.iter().any(|variable| text.contains(variable))
+}
+
 /// Returns whether a value has a variable, or a file other than those of the Secret that both workloads get.
-fn needs_its_pod(value: &Yaml) -> bool {
+fn needs_environment(value: &Yaml) -> bool {
     match value {
-        Yaml::Map(keys) => keys.entries().any(|(_, value)| needs_its_pod(value)),
-        Yaml::List(items) => items.iter().any(needs_its_pod),
+        Yaml::Map(keys) => keys.entries().any(|(_, value)| needs_environment(value)),
+        Yaml::List(items) => items.iter().any(needs_environment),
         _ => value.plain().is_none_or(|text| text.starts_with('/') && !text.starts_with(SECRETS)),
     }
 }

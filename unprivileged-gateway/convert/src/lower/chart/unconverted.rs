@@ -6,12 +6,15 @@ use crate::conversion::{Conversion, SourceSection};
 use crate::read::wrapped::{is_unset, list};
 use crate::report::ItemStatus;
 use crate::value::{Body, Setting};
+use crate::yaml_output::Map;
 use std::collections::BTreeSet;
 
 const SET_AGAIN: &str = "set what is still needed in the new values";
 
 /// The keys that only say how Alloy itself is run. The gateway's chart has its own.
-const UNNEEDED: [&str; 31] = [
+const UNNEEDED: [&str; 33] = [
+    "revisionHistoryLimit",
+    "enableStatefulSetAutoDeletePVC",
     "hostPID",
     "configMap",
     "clustering",
@@ -46,7 +49,8 @@ const UNNEEDED: [&str; 31] = [
 ];
 
 /// The keys that have no effect on the data, and are reported as changed.
-const OF_THE_POD: [&str; 7] = [
+const OF_THE_POD: [&str; 8] = [
+    "topologySpreadConstraints",
     "dnsPolicy",
     "extraAnnotations",
     "extraLabels",
@@ -67,8 +71,8 @@ const KEYS_OF_CONTROLLER: &str = "type replicas extraLabels extraAnnotations par
     tolerations topologySpreadConstraints priorityClassName podAnnotations podLabels podDisruptionBudget \
     enableStatefulSetAutoDeletePVC autoscaling affinity volumes volumeClaimTemplates initContainers extraContainers";
 
-pub(super) fn report(conversion: &mut Conversion, OldValues { whole, alloy, controller }: OldValues<'_>) {
-    report_objects(conversion, whole);
+pub(super) fn report(conversion: &mut Conversion, OldValues { whole, alloy, controller }: OldValues<'_>, result: &Map) {
+    report_objects(conversion, whole, result);
     if let Some(policy) = whole.body.peek("networkPolicy").filter(|policy| !is_unset(&policy.value)) {
         policy.mark_all_used();
         let what = "the NetworkPolicy is not converted, because this chart has its own";
@@ -105,7 +109,10 @@ pub(super) fn report(conversion: &mut Conversion, OldValues { whole, alloy, cont
 }
 
 /// These objects belong to the old release, and may refer to its pods, its Service and its templates.
-fn report_objects(conversion: &mut Conversion, whole: SourceSection<'_>) {
+fn report_objects(conversion: &mut Conversion, whole: SourceSection<'_>, result: &Map) {
+    let mut values = String::new();
+    result.write(0, &mut values);
+
     for object in list(whole.body, "extraObjects") {
         let text = |path| Some(peek(object.value.body()?, path)?.opening().to_owned());
         let name = match (text("kind"), text("metadata/name")) {
@@ -113,7 +120,13 @@ fn report_objects(conversion: &mut Conversion, whole: SourceSection<'_>) {
             _ => "an object".to_owned(),
         };
         let what = format!("{name} of the old release is not copied, and is deleted with that release");
-        let fix = "if it is still needed, add it to `extraObjects` under another name, with the new Service and labels";
+        let can_be_mounted = matches!(text("kind").as_deref(), Some("ConfigMap" | "Secret" | "ExternalSecret"));
+        let is_used = text("metadata/name").is_some_and(|name| values.split_whitespace().any(|word| word == name));
+        let fix = if can_be_mounted && is_used {
+            "the new pods need it, so give it the annotation `helm.sh/resource-policy: keep` in the old values first"
+        } else {
+            "if it is still needed, add it to `extraObjects` under another name, with the new Service and labels"
+        };
         conversion.lost(whole, object.at, what, fix);
     }
     whole.body.peek("extraObjects").inspect(|objects| objects.mark_all_used());

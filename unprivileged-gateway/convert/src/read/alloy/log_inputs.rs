@@ -133,7 +133,9 @@ pub(super) fn api_logs(alloy: &mut AlloyConversion<'_>, at: usize) {
     alloy.log_sources.insert(at, sources);
     conversion.finish(part, &[("clustering", "is not needed, because each node reads its own pods")]);
     let fix = "run the probe and a gateway on every node; the permission for `pods/log` is no longer needed";
-    conversion.changed(part, "logs are read from the node's files, not through the API server", fix);
+    if !conversion.is_in_chart() {
+        conversion.changed(part, "logs are read from the node's files, not through the API server", fix);
+    }
 }
 
 /// Returns the rules that `relabel_rules` refers to.

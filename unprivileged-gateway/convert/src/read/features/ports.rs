@@ -13,13 +13,21 @@ const FROM_OUTSIDE: &str = "from another host, that needs `http: { listen: \"0.0
 
 pub(crate) fn report_health(conversion: &mut Conversion, part: SourceSection<'_>, port: &str) {
     let what = format!("health checks move from the port {port} to `/-/healthy` and `/-/ready` on the port 12345");
-    conversion.changed(part, what, format!("point load balancers and probes there; {FROM_OUTSIDE}"));
+    report_move(conversion, part, what, "point load balancers and probes there");
 }
 
 pub(crate) fn report_metrics(conversion: &mut Conversion, part: SourceSection<'_>, port: &str) {
     let what =
         format!("its own metrics move from the port {port} to `/metrics` on the port 12345, and some are renamed");
-    conversion.changed(part, what, format!("point Prometheus there; {FROM_OUTSIDE}"));
+    report_move(conversion, part, what, "point Prometheus there");
+}
+
+/// Our chart opens the port, and has probes and monitors for it.
+fn report_move(conversion: &mut Conversion, part: SourceSection<'_>, what: String, fix: &str) {
+    if conversion.is_in_chart() {
+        return conversion.detail(part, what);
+    }
+    conversion.changed(part, what, format!("{fix}; {FROM_OUTSIDE}"));
 }
 
 /// Replaces the targets that were the old program itself. Call it after all jobs.

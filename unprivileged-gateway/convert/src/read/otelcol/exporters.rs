@@ -72,7 +72,8 @@ pub(super) fn exporter(
             part.body.mark_all_used();
             conversion.graph.local_view.get_or_insert_default();
             conversion.kept(part, "local_view");
-            if local != "nop" {
+            // The old chart's defaults have this exporter, and our chart's have the web UI.
+            if local != "nop" && !conversion.is_in_chart() {
                 let what = "recent records of all sources are shown in the web UI, and are not printed";
                 conversion.changed(part, what, "print them with `gateway logs --follow` and `gateway traces`");
             }

@@ -35,8 +35,8 @@ pub(super) fn receiver(
         }
         "prometheus" => {
             conversion.not_needed(part, "became the scrape jobs of its `config`");
-            crate::read::features::scrape_job::report_otlp_form(conversion, part);
             if let Some(config) = part.below("config") {
+                crate::read::features::scrape_job::report_otlp_form(conversion, part);
                 let empty = Body::default();
                 let global = config.below("global").unwrap_or(SourceSection { body: &empty, ..config });
                 let common = prometheus::job_defaults(conversion, global);

@@ -200,7 +200,7 @@ impl Search<'_> {
 
     fn collector(&mut self, at: Position, values: &Body) -> Searched<Found> {
         let deployment = deployment_values::of_collector(at, values);
-        let used: Vec<&str> = ["config", "alternateConfig", "presets"]
+        let used: Vec<&str> = ["config", "alternateConfig", "presets", "image"]
             .into_iter()
             .chain(deployment_values::keys(&COLLECTOR_KEYS))
             .collect();
@@ -220,7 +220,7 @@ impl Search<'_> {
         merge(&mut body, written, true);
         if find(&body, "receivers/prometheus").is_some_and(|own| is_unset(&own.value)) {
             let what = "the chart's job for the Collector's own metrics is omitted";
-            notes.push(note(ItemStatus::Changed, start, "values", what, "add `scrape.self` for the gateway's"));
+            notes.push(note(ItemStatus::NotNeeded, start, "values", what, ""));
         }
         let presets = find(values, "presets").and_then(Setting::body).map_or(&[][..], |presets| &presets.0);
         for preset in presets.iter().filter(|preset| !is_unset(&preset.value)) {

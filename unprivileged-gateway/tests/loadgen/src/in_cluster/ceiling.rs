@@ -12,14 +12,21 @@ const BACKLOG_READINGS: usize = 5;
 /// The rest of a WAL is left to the other senders. Delivered records that are retained fill it only to 60 %.
 const WAL_FILL_MAX: f64 = 0.7;
 
+pub(super) enum Excess {
+    Refusals,
+    FullWal,
+    /// This destination is too slow.
+    Backlog(String),
+}
+
 /// Returns why the test must end, given the readings of the current step. The first one is from before its load.
-pub(super) fn reason(readings: &[Reading], rate: u32) -> Option<String> {
+pub(super) fn reason(readings: &[Reading], rate: u32) -> Option<Excess> {
     let (first, last) = (readings.first()?, readings.last()?);
     if last.has_refusal {
-        return Some("the replicas refused records".to_owned());
+        return Some(Excess::Refusals);
     }
     if last.values.wal_fill > WAL_FILL_MAX {
-        return Some("the backlog filled the WAL of a replica to 70 %".to_owned());
+        return Some(Excess::FullWal);
     }
 
     let recent = readings.last_chunk::<BACKLOG_READINGS>()?;
@@ -28,12 +35,29 @@ pub(super) fn reason(readings: &[Reading], rate: u32) -> Option<String> {
             |reading: &Reading| reading.values.get(WAITING, &destination) - first.values.get(WAITING, &destination);
         let is_large = recent.iter().all(|reading| growth(reading) > BACKLOG_SECONDS * f64::from(rate));
         if is_large && growth(last) > growth(&recent[0]) {
-            let delivered = last.values.sent_since(&recent[0].values, &destination) / (last.at_s - recent[0].at_s);
-            let delivered = grouped(delivered as u64);
-            return Some(format!("the backlog of `{destination}` kept growing, while it took {delivered} a second"));
+            return Some(Excess::Backlog(destination));
         }
     }
     None
+}
+
+impl Excess {
+    /// `readings` are all of the step, including those after its load.
+    pub(super) fn describe(&self, readings: &[Reading], rate: u32) -> String {
+        let destination = match self {
+            Excess::Refusals => return "the replicas refused records".to_owned(),
+            Excess::FullWal => return "the backlog filled the WAL of a replica to 70 %".to_owned(),
+            Excess::Backlog(destination) => destination,
+        };
+
+        // A destination takes all that it can only while records wait for it.
+        let waiting = |reading: &Reading| reading.values.get(WAITING, destination);
+        let before = readings.first().map_or(0.0, waiting);
+        let busy = Vec::from_iter(readings.iter().filter(|reading| waiting(reading) > before + f64::from(rate)));
+        let [first, .., last] = busy[..] else { return format!("`{destination}` kept a backlog") };
+        let delivered = last.values.sent_since(&first.values, destination) / (last.at_s - first.at_s);
+        format!("`{destination}` fell behind, and took {} a second", grouped(delivered as u64))
+    }
 }
 
 #[cfg(test)]
@@ -54,12 +78,12 @@ mod tests {
             let values = Replicas::default().update(&pages, &[]);
             readings.push(Reading { at_s: 2.0 * at as f64, accepted: 0, has_refusal: false, replicas: 2, values });
         }
-        reason(&readings, 100)
+        Some(reason(&readings, 100)?.describe(&readings, 100))
     }
 
     #[test]
     fn only_a_backlog_that_keeps_growing_ends_the_test() {
-        let growing = "the backlog of `b` kept growing, while it took 80 a second";
+        let growing = "`b` fell behind, and took 80 a second";
         assert_eq!(reason_for(&[0, 160, 200, 240, 280, 320], 0.1).as_deref(), Some(growing));
         assert_eq!(reason_for(&[0, 100, 200, 240, 280, 320], 0.1), None);
         assert_eq!(reason_for(&[0, 500, 450, 400, 350, 300], 0.1), None);

@@ -13,6 +13,7 @@ mod senders;
 use crate::http_get;
 use crate::report::output::{csv, grouped};
 use anyhow::{Context, bail};
+use ceiling::Excess;
 use replicas::{CPU, DAMAGED, MEMORY, QUARANTINED, Replicas, SENT, UNWANTED, Values, WAITING};
 use senders::{Load, Senders, Totals};
 use serde::Serialize;
@@ -253,7 +254,8 @@ impl LoadTest<'_> {
             readings.push(last);
             if is_handled || Instant::now() > deadline {
                 let remains = !is_handled && round.backlog_at_end > first.values.get(WAITING, &self.destination) as u64;
-                let excess = excess.or_else(|| remains.then(|| format!("`{}` kept a backlog", self.destination)));
+                let excess = excess.or_else(|| remains.then(|| Excess::Backlog(self.destination.clone())));
+                let excess = excess.map(|excess| excess.describe(&readings, rate));
                 return Ok(Step { round, readings, excess });
             }
         }

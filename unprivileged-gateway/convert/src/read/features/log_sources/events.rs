@@ -82,6 +82,8 @@ fn as_json(conversion: &mut Conversion, part: SourceSection<'_>, namespaces: Vec
 
 fn write(conversion: &mut Conversion, part: SourceSection<'_>, out: Map) -> Sources {
     let what = "of all gateways with this file, the one that holds a Lease reads the events";
-    conversion.changed(part, what, "allow it to list and watch `events`, and to create, get and update its Lease");
+    if !conversion.is_in_chart() {
+        conversion.changed(part, what, "allow it to list and watch `events`, and to create, get and update its Lease");
+    }
     super::add(conversion, part, SourceKind::Events, out)
 }

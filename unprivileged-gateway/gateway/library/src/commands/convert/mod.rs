@@ -13,6 +13,7 @@ use crate::cli::{ConvertRequest, Exit};
 use compare::{Comparison, compare};
 use config::{Scrape, read_section, text_file};
 use convert::{INPUT_BYTES_MAX, Input, Surroundings};
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use target_lists::SavedTargets;
@@ -55,6 +56,11 @@ pub fn run(task: &ConvertRequest, out: &mut dyn Write, err: &mut dyn Write) -> i
         converted.losses.extend(targets.losses().into_iter().map(|loss| format!("{names}: {loss}")));
     }
     let files = [(&task.output, &converted.yaml), (&task.report, &converted.report), (&task.trial, &converted.trial)];
+    let paths = Vec::from_iter(files.iter().filter_map(|(path, _)| path.as_ref()));
+    if BTreeSet::from_iter(&paths).len() < paths.len() {
+        writeln!(err, "error: --output, --report and --trial would overwrite each other; give each its own file")?;
+        return Ok(Exit::Config);
+    }
     for (path, text) in files {
         if let Some(path) = path
             && let Err(e) = std::fs::write(path, text)

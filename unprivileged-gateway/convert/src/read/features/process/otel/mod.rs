@@ -47,11 +47,7 @@ const OF_BUILT_IN: [&str; 16] = [
 pub(crate) fn built_in(conversion: &mut Conversion, part: SourceSection<'_>, kind: &str) -> bool {
     match kind {
         "batch" => conversion.not_needed(part, "is not needed, because records are batched automatically"),
-        "memory_limiter" => conversion.changed(
-            part,
-            "the backlog is stored on disk and uses no memory",
-            "use `memory.budget` to limit the memory for requests in flight",
-        ),
+        "memory_limiter" => conversion.not_needed(part, "is not needed, because the backlog is on disk"),
         _ => return false,
     }
     conversion.finish_without(part, &OF_BUILT_IN, "is not needed");
