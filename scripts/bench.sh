@@ -32,7 +32,7 @@ used_by() {
     [ -z "$lanes" ] || [ -n "${!1+set}" ] || grep -qxE "$2" <<<"${lanes//,/$'\n'}" || export "$1="
 }
 used_by BENCH_OTELCOL 'saturation|50k|10k|traces|gzip|zstd|kill(-in-outage)?|stall|edge|pods(-.*)?|waiting'
-used_by BENCH_ROTEL 'saturation|50k|10k|kill(-in-outage)?|stall'
+used_by BENCH_ROTEL 'saturation|50k|10k|kill(-in-outage)?|stall|pods(-.*)?|waiting'
 used_by BENCH_OTELCOL_FILELOG records
 used_by BENCH_OTELCOL_SYSLOG syslog
 used_by BENCH_OTELCOL_SPANMETRICS spans

@@ -128,7 +128,8 @@ class Bench:
         products = [system for system in installed if system.name not in VARIANTS]
         gateway, rounds = products[0], range(1, settings.rounds + 1)
         builds = [system for system in products if system.kind == "ours"]
-        in_cluster = [system for system in products if system.name in ("bulkhead", EARLIER, "otelcol")]
+        in_cluster = [system for system in products if system.name in ("bulkhead", EARLIER, "otelcol", "rotel")]
+        in_cluster += [replace(one, name=cluster_loads.WITH_SNAPPY) for one in in_cluster if one.name == "otelcol"]
         match lane:
             case _ if lane in cluster_loads.LOADS:
                 for round, system in product(rounds, in_cluster):

@@ -1,8 +1,8 @@
 """The scenarios `pods*` and `waiting`: what a cluster's applications send to a gateway with the chart's settings.
 
-Each pod has its own address and connection, and sends gRPC with gzip. The Collector forwards with its default gzip, and
-neither looks up pods nor writes JSON. Pods keep their connections for hours, so the measurement is a window within one
-steady load, after each pod has sent once. A round is invalid if delivery falls behind, or any record is lost.
+Each pod has its own address and connection, and sends gRPC with gzip. The peers forward OTLP with gzip or snappy, and
+neither look up pods nor write JSON. Pods keep their connections for hours, so the measurement is a window within one
+steady load, after each pod has sent once. A round is invalid if delivery falls behind, or a record is refused or lost.
 """
 
 import json
@@ -12,16 +12,18 @@ from argparse import Namespace
 from dataclasses import dataclass
 from pathlib import Path
 
+from cgroups import MemoryCgroup
 from cores import CORE_SETS
 from lanes import expect_rate_reached, validate
-from reading import Meter
-from stage import LOAD_CORE, Row, Stage, otelcol_config
+from reading import Meter, memory
+from stage import LOAD_CORE, VARIANTS, Row, Stage, otelcol_config, rotel_arguments
 from testkit.checks import expect, expect_equal
 from testkit.net import Json, free_port
 from testkit.process import Process, Server
 from testkit.programs import Gateway, Sink
 
 NO_WINDOW = "bulkhead, commit_window 0s"
+WITH_SNAPPY = "otelcol, snappy"
 # The load continues after the window, so that the window excludes the closing of the connections.
 TAIL_S = 0.5
 # A destination waits up to a second for its batch to fill.
@@ -41,6 +43,7 @@ class Load:
     signal: str = "logs"
     line: str = "body"
     cores: int = 1
+    is_sent_as_otlp: bool = False
 
     @property
     def flags(self) -> str:
@@ -51,6 +54,7 @@ LOADS = {
     "pods": Load("200 pods, each with 100 logs a second"),
     "pods-small": Load("200 pods, each with 10 logs a second", batch=10, rate=2_000),
     "pods-json": Load("200 pods, each with 100 logs a second, `line: alloy_json`", line="alloy_json"),
+    "pods-otlp": Load("200 pods, each with 100 logs a second, sent on as OTLP", is_sent_as_otlp=True),
     "pods-spans": Load("100 pods, 20,000 spans/s, 512 per request", pods=100, batch=512, signal="traces"),
     "pods-2000": Load("2,000 pods, each with 100 logs every 10 s", pods=2_000),
     "pods-2-cores": Load("200 pods, each with 100 logs a second, two cores (one shared with the load)", cores=2),
@@ -74,14 +78,15 @@ def chart_sections(load: Load, data: Path, grpc: str, api: Api, sink: Sink) -> J
     """Returns the settings that `helm template` gives the gateway, with local addresses and one destination."""
     retain = {"logs": "6h", "metrics": "90m", "profiles": "6h", "traces": "6h"}
     loki = {"url": sink.loki_url, "line": load.line}
-    otlp = {"endpoint": f"http://{sink.otlp_http}", "protocol": "http", "signals": ["traces"]}
+    otlp = {"endpoint": f"http://{sink.otlp_http}", "protocol": "http", "signals": [load.signal]}
+    is_for_loki = load.signal == "logs" and not load.is_sent_as_otlp
     return {
         "kubernetes": {"api": api.url()},
         "local_view": {},
         "receive": {"otlp": {"auth": "none", "grpc": grpc, "http": "off"}},
         "scrape": {"self": {}},
         "storage": {"path": data, "max": "9216MiB", "retain": retain},
-        "send": {"loki": {"sink": loki}} if load.signal == "logs" else {"otlp": {"sink": otlp}},
+        "send": {"loki": {"sink": loki}} if is_for_loki else {"otlp": {"sink": otlp}},
     }
 
 
@@ -90,7 +95,7 @@ def expect_pods_found(gateway: Server, requests: int) -> None:
     expect_equal("requests that got the attributes of their pod", min(found, requests), requests)
 
 
-def start(stage: Stage, load: Load) -> None:
+def start(stage: Stage, load: Load) -> MemoryCgroup:
     # The usual limit of 1,024 open files is too low for the generator.
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
@@ -98,15 +103,22 @@ def start(stage: Stage, load: Load) -> None:
     if stage.system.kind == "ours":
         api = stage.start(Api(stage.loadgen, stage.directory, load), LOAD_CORE).wait_ready()
         sections = chart_sections(load, stage.data, stage.grpc, api, stage.start_sink())
+        sections["storage"] |= VARIANTS.get(stage.system.name, {})
         if stage.system.name == NO_WINDOW:
             sections["storage"]["commit_window"] = "0s"
         server = Gateway(stage.binary, stage.directory / "gateway", **sections)
+    elif stage.system.kind == "rotel":
+        arguments = rotel_arguments(stage.grpc, stage.start_sink())
+        server = Server(stage.binary, stage.directory, *arguments, port=stage.grpc_port)
     else:
         receiver = {"otlp": {"protocols": {"grpc": {"endpoint": stage.grpc}}}}
-        exporter = stage.start_sink_for_otelcol() | {"compression": "gzip"}
+        compression = "snappy" if stage.system.name == WITH_SNAPPY else "gzip"
+        exporter = stage.start_sink_for_otelcol() | {"compression": compression}
         config = otelcol_config(stage.directory, receiver, exporter, signal=load.signal)
         server = Server(stage.binary, stage.directory, "--config", config, port=stage.grpc_port)
-    stage.sut = stage.start(server, CORE_SETS[load.cores]).wait_ready(30)
+    cgroup = stage.enter_context(MemoryCgroup(stage.binary))
+    stage.sut = stage.start(server, CORE_SETS[load.cores], *cgroup.wrapper()).wait_ready(30)
+    return cgroup
 
 
 def finish(stage: Stage, generator: Process, seconds: float) -> Row:
@@ -119,13 +131,14 @@ def finish(stage: Stage, generator: Process, seconds: float) -> Row:
 
 
 def measure(stage: Stage, settings: Namespace, load: Load) -> Row:
-    start(stage, load)
+    cgroup = start(stage, load)
+    idle_mib = memory(stage.sut)["VmRSS"]
     warm_up_s = max(settings.warmup, load.pods * load.batch / load.rate + TAIL_S)
     generator = stage.load(f"{load.flags} --rate {load.rate} --duration {warm_up_s + settings.window + TAIL_S}")
     time.sleep(warm_up_s)
     meter = Meter(stage.sut, stage.sink, generator)
     time.sleep(settings.window)
-    row = meter.read()
+    row = meter.read() | {"working_set_mib": cgroup.working_set_mib(), "idle_mib": idle_mib}
     lag_s = warm_up_s + row["seconds"] - stage.arrived() / load.rate
     row |= finish(stage, generator, TAIL_S)
     expect(settings.short or lag_s <= LAG_MAX_S, f"delivery was {lag_s:.1f} s behind")

@@ -47,6 +47,10 @@ CLUSTER = {
     "CPU-s/M": "{cpu_s_per_m:.2f} ({min_cost:.2f}-{max_cost:.2f})",
     "bulkhead / system": "{ratio} {ratio_range}",
     "peak MiB (anon)": "{VmHWM:.0f} ({RssAnon:.0f})",
+    "mapped MiB": "{RssFile:.0f}",
+    "working set MiB": "{working_set_mib:.0f}",
+    "MiB at the start": "{idle_mib:.0f}",
+    "bytes sent per record": "{wire_bytes_per_line:.0f}",
     "ack p50 / p99 ms": "{ack_p50_ms:.1f} / {ack_p99_ms:.1f}",
     "lost": "{lost:.0f}",
 }

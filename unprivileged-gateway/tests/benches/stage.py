@@ -106,6 +106,12 @@ def otelcol_config(
     return write_json(directory / "config", sections)
 
 
+def rotel_arguments(grpc: str, sink: Sink) -> list[object]:
+    receivers = ["--otlp-grpc-endpoint", grpc, "--otlp-http-endpoint", free_address()]
+    exporter = ["--otlp-exporter-protocol", "grpc", "--otlp-exporter-endpoint", f"http://{sink.otlp_grpc}"]
+    return ["start", *receivers, "--exporter", "otlp", *exporter]
+
+
 class Stage(ExitStack):
     """The processes of one round. They are stopped, and their data is deleted, when the `with` block is left."""
 
@@ -180,9 +186,7 @@ class Stage(ExitStack):
                 queue = self.data if self.system.durability == "synced" else None
                 arguments = ["--config", otelcol_config(self.directory, receiver, otlp, queue, signal)]
             case _:
-                arguments = ["start", "--otlp-grpc-endpoint", self.grpc, "--otlp-http-endpoint", free_address()]
-                arguments += ["--exporter", "otlp", "--otlp-exporter-protocol", "grpc"]
-                arguments += ["--otlp-exporter-endpoint", f"http://{sink.otlp_grpc}"]
+                arguments = rotel_arguments(self.grpc, sink)
         self.start_sut(Server(self.binary, self.directory, *arguments, port=self.grpc_port))
 
     def load(self, flags: str, *wrapper: object) -> Process:

@@ -275,7 +275,7 @@ pub struct Storage {
     #[schemars(with = "SizeText")]
     pub max: u64,
     /// The maximum time for which requests are batched into one `fdatasync`, at most 1s. Higher values use less CPU and
-    /// delay responses. The window shrinks to a quarter while senders are blocked on their responses. A single such
+    /// delay responses. The default shrinks to 5ms while senders are blocked on their responses. A single such
     /// sender does not wait at all.
     #[serde(with = "unit::duration")]
     #[schemars(with = "DurationText")]
@@ -310,7 +310,7 @@ impl Default for Storage {
         Storage {
             path: PathBuf::new(),
             max: 8 << 30,
-            commit_window: Duration::from_millis(20),
+            commit_window: Duration::from_millis(35),
             compress: false,
             shards: 1,
             retain: BTreeMap::new(),

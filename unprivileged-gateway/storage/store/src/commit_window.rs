@@ -1,4 +1,4 @@
-//! Chooses the time between commits, from a quarter of `storage.commit_window` to all of it.
+//! Chooses the time between commits, from a small part of `storage.commit_window` to all of it.
 //!
 //! A sync costs as much CPU as hundreds of records, so a longer window saves CPU while requests keep arriving. Senders
 //! that wait for each response send nothing meanwhile, and a longer window would only slow them. A single such
@@ -9,7 +9,9 @@ use std::time::Duration;
 /// A group of this size is large enough to amortise its sync.
 const LARGE_GROUP_BYTES: usize = 512 << 10;
 /// The maximum pause between two reads. It is short because a handshake or a flow-controlled body incurs it repeatedly.
-pub(super) const READ_PAUSE_MAX: Duration = Duration::from_millis(25);
+pub(super) const READ_PAUSE_MAX: Duration = Duration::from_millis(40);
+/// The narrowest window is this long, but between an eighth and a quarter of the widest.
+const NARROWEST_USUAL: Duration = Duration::from_millis(5);
 /// The number of commits at the widest window after which the arrivals count as steady.
 const STEADY_FROM: u32 = 4;
 /// One window in this many is treated as not steady, so that the arrival times can be measured. They are unknown while
@@ -34,6 +36,7 @@ pub(super) struct Arrivals {
 #[derive(Clone, Copy)]
 pub(super) struct CommitWindow {
     pub(super) max: Duration,
+    min: Duration,
     pub(super) current: Duration,
     /// The number of consecutive commits at the widest window.
     widest_commits: u32,
@@ -44,7 +47,8 @@ pub(super) struct CommitWindow {
 
 impl CommitWindow {
     pub(super) fn new(max: Duration) -> CommitWindow {
-        CommitWindow { max, current: max / 4, widest_commits: 0, is_group_large: false, alone_commits: 0 }
+        let min = NARROWEST_USUAL.clamp(max / 8, max / 4);
+        CommitWindow { max, min, current: min, widest_commits: 0, is_group_large: false, alone_commits: 0 }
     }
 
     /// Doubles the window while small requests keep arriving, and halves it otherwise.
@@ -53,9 +57,9 @@ impl CommitWindow {
 
         let are_still_arriving = arrivals.requests > 1 && arrivals.silence < arrivals.waited * 2 / 5;
         let wanted = if are_still_arriving && !self.is_group_large { self.current * 2 } else { self.current / 2 };
-        self.current = wanted.clamp(self.max / 4, self.max);
+        self.current = wanted.clamp(self.min, self.max);
 
-        let follows_response = arrivals.waited.saturating_sub(arrivals.silence) < self.max / 8;
+        let follows_response = arrivals.waited.saturating_sub(arrivals.silence) < self.min / 2;
         let is_alone = arrivals.requests == 1 && follows_response;
         self.alone_commits = if is_alone { self.alone_commits.wrapping_add(1) } else { 0 };
         if self.alone_commits >= ALONE_FROM && !self.alone_commits.is_multiple_of(ALONE_OBSERVED_EVERY) {
@@ -67,7 +71,7 @@ impl CommitWindow {
 
     /// Whether the window is at its maximum: many small requests arrive without waiting for responses.
     pub(super) fn is_widest(&self) -> bool {
-        self.current == self.max && self.max / 4 < self.max
+        self.current == self.max && self.min < self.max
     }
 
     /// Whether the window has been the widest for so long that the requests of the next commit may be read together.
@@ -81,7 +85,7 @@ impl CommitWindow {
         if self.is_group_large {
             Some(Duration::ZERO)
         } else if self.is_widest() {
-            Some(READ_PAUSE_MAX.min(self.max / 4))
+            Some(READ_PAUSE_MAX.min(self.min))
         } else {
             None
         }
@@ -107,6 +111,12 @@ mod tests {
         assert_eq!(after_two(9, 100, 0.8), (5, None), "all senders wait for their responses");
         assert_eq!(after_two(9, 1 << 20, 0.0), (5, Some(0)));
         assert!(!CommitWindow::new(Duration::ZERO).is_widest(), "the commit thread would never sleep");
+    }
+
+    #[test]
+    fn senders_that_wait_get_the_same_window_if_the_widest_is_longer() {
+        let narrowest = |max| CommitWindow::new(Duration::from_millis(max)).current.as_millis();
+        assert_eq!([8, 20, 35, 80].map(narrowest), [2, 5, 5, 10]);
     }
 
     #[test]

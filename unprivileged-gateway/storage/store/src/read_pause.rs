@@ -2,7 +2,7 @@
 //!
 //! Waking a thread costs as much CPU as several small requests, because its caches are cold. Under a steady load, a
 //! thread therefore wakes twice per commit. It reads all requests when the commit is due and then starts it, and it
-//! responds when the commit has ended. Under any other load, it reads every quarter of the commit window, or does not
+//! responds when the commit has ended. Under any other load, it reads once per narrowest commit window, or does not
 //! pause at all.
 //!
 //! Limitation: a pause delays every connection of the thread, and each step of a handshake or of a large body.

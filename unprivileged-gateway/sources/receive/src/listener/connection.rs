@@ -215,7 +215,14 @@ async fn handshake_and_serve(
     if !service.open(&mut socket, tls.is_some(), &mut connection).await {
         return connection.count_failed_handshake();
     }
-    let Some(tls) = tls else { return service.serve(socket, connection).await };
+    match tls {
+        // The state of TLS has several kilobytes, which every connection would hold if this future were not boxed.
+        Some(tls) => Box::pin(serve_with_tls(socket, tls, service, connection)).await,
+        None => service.serve(socket, connection).await,
+    }
+}
+
+async fn serve_with_tls(socket: TcpStream, tls: Arc<tls::Server>, service: Arc<impl Service>, connection: Connection) {
     // A health check closes its connection without having sent anything.
     let mut has_begun = false;
     let handshake = async {
