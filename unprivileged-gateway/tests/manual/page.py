@@ -3,7 +3,7 @@
 - A `yaml` block whose first line is `# PATH` is that file. With `# Append to PATH` it is added to the file's end.
 - In a `console` block, a line after `$ ` is a command, which continues after a backslash or within single quotes.
   The lines up to the next command are its output.
-- `sh` blocks are not run. They hold what needs root or the internet.
+- `sh`, `nix` and `nginx` blocks are not run. They hold what needs root, the internet or another program.
 
 Any other block is an error, so that nothing is left untested by accident.
 """
@@ -43,7 +43,7 @@ def steps(text: str) -> Iterator[Step]:
             yield File(name[2], body, bool(name[1]))
         elif language == "console" and not COMMAND.sub("", body):
             yield from (Command(command, output) for command, output in COMMAND.findall(body))
-        elif language not in ("sh", "nix"):
+        elif language not in ("sh", "nix", "nginx"):
             raise Failed(f"this block is neither a named YAML file nor a console session:\n{body}")
 
 
