@@ -43,6 +43,7 @@ def main() -> int:
         for name, case in backlog.cases_of_other_stages().items():
             tests[f"a new stage hides {name}"] = partial(backlog.check_other_stages, bin_dir, root / name, *case)
         tests["stages keep the other layer"] = partial(labels.check_layers, bin_dir, root / "layers")
+        tests["the own series get their labels"] = partial(labels.check_own_series, bin_dir, root / "own")
         hashing = [backlog.HASHING]
         for name, own, other in [("leaves", hashing, []), ("takes over", [], hashing), ("does both", hashing, hashing)]:
             test = partial(backlog.check_hand_over, bin_dir, root / f"member {name}", own, other)

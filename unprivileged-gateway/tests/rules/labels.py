@@ -148,6 +148,14 @@ def check_layers(bin_dir: Path, directory: Path) -> None:
     expect_equal("the labels", [rig.entries[0].labels.get(name) for name in ("service_name", "pod")], ["cart", "web-1"])
 
 
+def check_own_series(bin_dir: Path, directory: Path) -> None:
+    scrape = {"self": {"interval": "1s", "labels": {"namespace": "telemetry"}}}
+    with Rig(bin_dir, directory) as rig:
+        with rig.running("off", scrape=scrape, send={"remote_write": {"mock": {"url": f"{rig.url}/write"}}}):
+            wait_for("a scrape", lambda: any(one.labels["__name__"] == "up" for one in rig.series("/write")))
+    expect_equal("the namespaces", {one.labels.get("namespace") for one in rig.series("/write")}, {"telemetry"})
+
+
 def check_warnings(bin_dir: Path, directory: Path) -> None:
     """`gateway check` names the stages that now affect OTLP, and those whose change it cannot take."""
     keep = KNOWN_CASES[0][0]

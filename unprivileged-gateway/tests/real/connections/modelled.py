@@ -22,9 +22,9 @@ EVERY = {"scrape_interval": "2s", "scrape_timeout": "2s"}
 
 LEVEL = Reported("`detected_level`", "metadata/detected_level")
 REPORTED: dict[str, list[Reported]] = {
-    "pods": [Reported("also get the name of their node as structured metadata", "metadata/k8s_node_name"), LEVEL],
+    "pods": [Reported("gets the name of its node as structured metadata", "metadata/k8s_node_name"), LEVEL],
     "api": [
-        Reported("also get `filename` and the name of their node", "metadata/(filename|k8s_node_name)"),
+        Reported("through the API, it also gets `filename`", "metadata/(filename|k8s_node_name)"),
         Reported("no longer ends with a line break", "@padding"),
         LEVEL,
     ],
@@ -37,7 +37,7 @@ REPORTED: dict[str, list[Reported]] = {
     "journal": [Reported("these built-in labels: `unit`, `hostname`, `level`", "unit|hostname|level"), LEVEL],
     "syslog": [
         Reported("the fields of a message's header also arrive", "metadata/(app_name|facility|proc_id|severity)"),
-        Reported("`detected_level` and `sender_address`", "metadata/(detected_level|sender_address)"),
+        Reported("or `sender_address`, as structured metadata", "metadata/(detected_level|sender_address)"),
     ],
     "docker": [
         Reported("these built-in labels: `hostname`, `stream`", "hostname|stream"),

@@ -159,12 +159,18 @@ def comparable(case: Case, records: Iterable[Record]) -> Counter[str]:
     return counts
 
 
+def always_changed() -> str:
+    """Returns the section of the guide to which every report refers."""
+    guide = (Path(__file__).resolve().parents[4] / "docs/guides/converting.md").read_text()
+    return guide.split("### What always changes")[1].split("\n#")[0]
+
+
 def compare(trial: Trial, case: Case, shared: Values, tamper: tuple[str, str] | None = None) -> None:
     """`tamper` replaces a text in the converted file."""
     old, new = (Side(trial, case, shared, name) for name in ("old", "new"))
     converted, report = new.convert()
     for reported in case.reported:
-        expect(reported.words in report, f"the report does not say: {reported.words}")
+        expect(reported.words in report + always_changed(), f"the report does not say: {reported.words}")
     if case.feed in WRITTEN:
         WRITTEN[case.feed](new.values)
     records = old.oracle()
