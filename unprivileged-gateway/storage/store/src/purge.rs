@@ -31,7 +31,7 @@ impl Storage {
         if is_confirmed {
             self.store.quarantine().erase_resolved().map_err(PurgeError::Quarantine)?;
             let mut ends = Vec::new();
-            for shard in shards.iter() {
+            for shard in shards {
                 // Later records must not share a segment with these.
                 shard.log.roll(now_ns())?;
                 ends.push((&shard.log, shard.log.end().0));

@@ -98,7 +98,9 @@ impl HidingStages {
 fn allow_missing(selector: &mut Selector, is_changed: &dyn Fn(&str) -> bool) {
     match selector {
         Selector::All(parts) | Selector::Any(parts) => {
-            parts.iter_mut().for_each(|part| allow_missing(part, is_changed))
+            for part in parts {
+                allow_missing(part, is_changed);
+            }
         }
         Selector::Field { key, name, .. } if name != "source" && name != "line" && is_changed(name) => {
             let is_missing = Selector::Field { key: key.clone(), name: name.clone(), test: "".into() };
