@@ -87,8 +87,8 @@ nodes:
 bench:
 	@scripts/bench.sh
 
-# Scores the lines of incidents on 1,200 generated systems, and with RECORDINGS=PATH also on a checkout of the data set
-# Nezha. BULKHEAD_VERBOSE=1 lists the misses.
+# Scores the incidents of generated systems with and without faults, and with RECORDINGS=PATH also those of a checkout
+# of the data set Nezha. BULKHEAD_VERBOSE=1 lists the misses.
 incidents:
 	@cargo test --locked --release -p view --lib incidents:: -- --ignored --nocapture --test-threads 1
 

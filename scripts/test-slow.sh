@@ -11,7 +11,8 @@ cd "$ROOT" || exit 1
 STEPS=(scenarios chart flake crates web-ui endurance compatibility rules destinations confirmations operator_input
     safeguards stacks)
 # `--ignored` would also select these, which `make simulate` and `make incidents` run.
-LONG_TESTS=(of_5000_tenants_1000_fail a_thousand_incidents the_kinds_that_were_set_aside recordings::)
+LONG_TESTS=(of_5000_tenants_1000_fail a_thousand_incidents the_kinds_that_were_set_aside recordings::
+    incidents_among_slow_tails few_healthy_quarter_hours)
 
 scenarios() {
     need_tools_of_slow_tests

@@ -103,6 +103,9 @@ securityContext:  {{- include "bulkhead.securityContext" . | nindent 2 }}
 - { name: POD_NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
 - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
 - { name: K8S_NODE_NAME, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
+{{- with include "bulkhead.secret" .root }}
+- { name: TOKEN_SECRET, value: {{ quote . }} }
+{{- end }}
 {{- with (index .root.Values .component).extraEnv }}
 {{ toYaml . }}
 {{- end }}

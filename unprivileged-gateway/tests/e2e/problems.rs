@@ -119,9 +119,18 @@ async fn a_rejected_reload_is_listed_until_one_succeeds() {
     let rejected = wait_for_problem(&setup, "reload_rejected", ".yaml");
     assert!(text(&rejected, "text").contains("unknown key `scrap`"), "{rejected}");
 
+    // The commands that read need only the address and the token of the rejected file.
+    assert!(setup.run_ok(&["top", "--format", "json"]).contains("reload_rejected"));
+    setup.run_ok(&["logs"]);
+
     setup.extra = "local_view: {}\n".into();
     assert_eq!(reload(&setup), 200);
     wait_for_empty_list(&setup);
+
+    setup.extra = "local_view: {}\nusage: { price_per_gb: 1 }\n".into();
+    assert_eq!(reload(&setup), 200);
+    let again = setup.run_ok(&["reload"]);
+    assert!(again.contains("these files were already applied at 20"), "{again}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

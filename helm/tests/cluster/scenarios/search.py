@@ -18,7 +18,7 @@ REPLICAS = ["bulkhead-0", "bulkhead-1", "bulkhead-2"]
 # Everything arrives within seconds, so a search that stays wrong need not wait for a slow cloud disk.
 SECONDS = 120
 # A single failed request is too little evidence for an incident.
-TRACES_FOR_INCIDENT = 10
+TRACES_FOR_INCIDENT = 20
 
 
 @dataclass

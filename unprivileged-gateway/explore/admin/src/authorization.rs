@@ -227,7 +227,8 @@ impl Authorizer {
             return Decision::Pass;
         }
         let mut parameters = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
-        let in_url = parameters.find(|(name, _)| name == "token").is_some_and(|(_, token)| is_valid(token.as_bytes()));
+        let in_url =
+            parameters.find(|(name, _)| name == "token").is_some_and(|(_, token)| is_valid(token.trim().as_bytes()));
         let is_web_ui = !uri.path().starts_with("/api/");
         let cookie =
             cookie(headers, &cookie_name(connection)).and_then(|value| unhex(&value)).is_some_and(|v| is_valid(&v));
@@ -245,8 +246,8 @@ impl Authorizer {
     fn missing_token_message(&self) -> &'static str {
         match self.auth {
             Auth::Unset => {
-                "a token is required: open the URL that the gateway printed at startup, or send the contents of the \
-                 file \"token\" in storage.path in an Authorization: Bearer header"
+                "a token is required: send the contents of the file \"token\" in storage.path in an Authorization: \
+                 Bearer header"
             }
             _ => "a bearer token is required: send it in an Authorization: Bearer header (http.auth: bearer_file)",
         }

@@ -44,6 +44,7 @@ mod series;
 mod serve;
 mod service_changes;
 mod services;
+mod sign_in;
 mod status;
 mod stored;
 mod summary;
@@ -488,7 +489,7 @@ async fn guard(State(app): State<Arc<App>>, request: Request, next: Next) -> Res
             next.run(request).await
         }
         Decision::SetCookie { cookie, to } => redirect_with_cookie(&cookie, &to),
-        Decision::Refuse { status, message, challenge } => refuse(&request, status, message, challenge),
+        Decision::Refuse { status, message, challenge } => refuse(&app, &request, status, message, challenge),
     })
 }
 
@@ -502,20 +503,29 @@ fn redirect_with_cookie(cookie: &str, to: &str) -> Response {
     response
 }
 
-fn refuse(request: &Request, status: StatusCode, message: String, challenge: Option<&'static str>) -> Response {
+fn refuse(
+    app: &App,
+    request: &Request,
+    status: StatusCode,
+    message: String,
+    challenge: Option<&'static str>,
+) -> Response {
     let header = |name: &str| request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let mut response = if is_api(request.uri().path()) {
         ApiError::new(status, message).into_response()
     } else if status == StatusCode::UNAUTHORIZED && header("accept").contains("text/html") {
-        // Browsers omit a SameSite=Strict cookie when they follow a link from another site, but send it on a refresh.
-        let refresh =
-            if header("sec-fetch-site") == "cross-site" { "<meta http-equiv=\"refresh\" content=\"0\">" } else { "" };
-        let page = format!(
-            "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\">{refresh}\
-             <title>Bulkhead</title><h1>Bulkhead</h1><p>{}</p></html>",
-            message.replace('&', "&amp;").replace('<', "&lt;")
-        );
-        api_error::typed(status, "text/html; charset=utf-8", page)
+        let peer = request.extensions().get::<Connection>().map(|connection| connection.peer.ip().to_canonical());
+        let visit = sign_in::Visit {
+            is_cross_site: header("sec-fetch-site") == "cross-site",
+            has_sent_token: request.uri().query().unwrap_or_default().split('&').any(|it| it.starts_with("token=")),
+            // A proxy on the same machine passes on the requests of anyone.
+            is_local: peer.is_some_and(|ip| ip.is_loopback()) && header("x-forwarded-for").is_empty(),
+        };
+        let config = app.parts.wal.store().ok().map(|(_, config)| config);
+        match challenge {
+            Some("Bearer") => sign_in::form(&visit, config.as_deref(), &config::SystemEnvironment),
+            _ => sign_in::refusal(&visit, &message),
+        }
     } else {
         text(status, &message)
     };
@@ -527,7 +537,6 @@ fn refuse(request: &Request, status: StatusCode, message: String, challenge: Opt
 
 fn with_headers(mut response: Response) -> Response {
     let fixed = [
-        (header::CONTENT_SECURITY_POLICY, CSP),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::REFERRER_POLICY, "no-referrer"),
         (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
@@ -536,6 +545,7 @@ fn with_headers(mut response: Response) -> Response {
     for (name, value) in fixed {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
+    response.headers_mut().entry(header::CONTENT_SECURITY_POLICY).or_insert(HeaderValue::from_static(CSP));
     response.headers_mut().entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
     response
 }

@@ -38,11 +38,6 @@ pub(super) struct Combined {
     nodes: Vec<NodeAnswer>,
 }
 
-/// Version 0.4.0 would ignore `minutes` and send too few counts, so it gets a version that it refuses.
-fn counts_version(query: &ServicesParameters) -> String {
-    if query.figures.minutes.is_none() { COUNTS_VERSION.to_owned() } else { format!("{COUNTS_VERSION}.1") }
-}
-
 async fn own_counts(app: &App, query: &ServicesParameters, curves_to_ms: u64) -> Result<ServiceCounts, ApiError> {
     let view = view(app)?;
     let minutes = query.figures.minutes;
@@ -62,7 +57,8 @@ async fn own_counts(app: &App, query: &ServicesParameters, curves_to_ms: u64) ->
 pub(super) async fn live(app: &App, scope: Scope, query: &ServicesParameters) -> Result<Combined, ApiError> {
     view(app)?;
     let now_ms = unix_ms();
-    let asked = ServicesParameters { counts: counts_version(query), now_ms: Some(now_ms), ..query.clone() }.encode();
+    let asked =
+        ServicesParameters { counts: COUNTS_VERSION.to_owned(), now_ms: Some(now_ms), ..query.clone() }.encode();
     let counted = Some(Signals::of(&[Signal::Logs, Signal::Traces]));
     let others = Gathering::begin(app, scope, counted, "/api/v1/services", &asked).await;
     let mut counts = own_counts(app, query, now_ms).await?;
@@ -146,7 +142,7 @@ async fn respond(
 }
 
 async fn counts(app: &App, query: &ServicesParameters) -> Result<Response, ApiError> {
-    if query.counts != counts_version(query) {
+    if query.counts != COUNTS_VERSION {
         return Err(ApiError::bad("it counts services in another format; run the same release on all nodes"));
     }
     let counts = own_counts(app, query, query.now_ms.unwrap_or_else(unix_ms)).await?;

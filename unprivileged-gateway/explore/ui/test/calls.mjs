@@ -120,7 +120,7 @@ function incidents(since_ms) {
   const markedCall = 'a call from catalog to the database redis takes 9.0 ms, normally 0.4 ms';
   return [
     incident('errors', 'front, orders and billing fail', [
-      line('failure', 'billing', 0.9, 'billing fails in 90 % of its requests in these traces (<b>KeyError)', traced),
+      line('failure', 'billing', 0.9, 'billing: <b>KeyError, in 18 of 20 failed traces', traced),
       line('deploy', 'billing', 0.9, 'billing 1.5.0 was deployed near the start'),
       line('rate', 'billing', 0.9, 'POST /orders of billing gets 12 requests a second', { route: 'POST /orders' }),
       line('failed_calls', 'orders', 0.1, '31 % of the calls from orders to billing fail', { callee: node('billing') }),

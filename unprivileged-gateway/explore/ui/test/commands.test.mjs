@@ -20,7 +20,7 @@ async function lines(...args) {
 }
 
 test('the failing service is listed first, with the time of its first error', { skip }, async () => {
-  assert.match((await lines('services'))[1], /^payment .* 100\.0 % 80\d\.\d ms .* more errors since \d\d:\d\d/);
+  assert.match((await lines('services'))[1], /^payment .* 100\.0 % 80\d\.\d ms .* errors since \d\d:\d\d/);
 });
 
 test('a request larger than a page is printed once and in order', { skip }, async () => {

@@ -64,13 +64,21 @@ test('a profile says what it lacks, and which sources it has', () =>
       period_ns: 1e9,
       sources: [{ source: 'probe', samples: 9 }],
       replaced_samples: 8,
-      incomplete_samples: 3,
-      incomplete: [{ reason: 'deleted_file', samples: 3, cause: '<b>.so was deleted.', remedy: 'Restart it.' }],
+      incomplete_samples: 6,
+      incomplete: [
+        { reason: 'deleted_file', samples: 3, cause: '<b>.so was deleted.', remedy: 'Restart it.' },
+        { reason: 'no_symbols', samples: 2, cause: 'a has none.', remedy: 'Install them.' },
+        { reason: 'no_symbols', samples: 2, cause: 'b has none.', remedy: 'Install them.' },
+      ],
     }));
-    const reasons = await page.locator(id('incomplete')).innerText();
-    assert.match(
-      reasons,
-      /^33\.3\s% of the samples lack callers or names\s+33\.3\s% <b>\.so was deleted\. Restart it\.$/,
-    );
+    const reasons = async () => (await page.locator(id('incomplete')).innerText()).replace(/\s+/g, ' ');
+    assert.equal(await reasons(), '66.7 % of the samples lack callers or names');
+    await page.setViewportSize({ width: 1366, height: 768 });
+    const heights = await page.locator('.flame').evaluate((el) => [el.clientHeight, el.parentElement.clientHeight]);
+    assert.ok(heights[0] > heights[1] / 2, `the graph and the page are ${heights} pixels high`);
+
+    await page.locator(id('incomplete')).locator('summary').click();
+    const groups = '44.4 % Install them. 22.2 % a has none. 22.2 % b has none. 33.3 % Restart it. 33.3 % <b>.so was';
+    assert.ok((await reasons()).includes(groups), await reasons());
     assert.match(await page.locator(id('sources')).innerText(), /^9\S*\ss from the probe\. 8\S*\ss of other profiles/);
   }));

@@ -253,9 +253,9 @@ test('data is dimmed while the gateway is unreachable, and the web UI reconnects
 const unauthorised = (route) => route.fulfill({ status: 401, json: { error: 'a token is required' } });
 const lock = (_, page) => page.route('**/api/**', unauthorised);
 
-test('without a token the web UI explains how to get one, and loads once access is granted', () =>
+test('without a token the web UI offers to sign in, and loads once access is granted', () =>
   on('well', 'logs', { expect: /401/, prepare: lock }, async (page) => {
-    await page.locator(id('unauthorised')).getByText('?token=').first().waitFor();
+    await page.locator(id('unauthorised')).getByRole('button', { name: 'Sign in again' }).waitFor();
     await page.unroute('**/api/**', unauthorised);
     await page.locator(id('log-line')).first().waitFor();
     assert.equal(await page.locator(id('unauthorised')).count(), 0);

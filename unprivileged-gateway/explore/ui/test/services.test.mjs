@@ -6,9 +6,10 @@ import { skip, startIncident, until } from './incident.mjs';
 
 const pairs = (values) => Object.entries(values).map(([key, stringValue]) => ({ key, value: { stringValue } }));
 
-/** Returns one request through front, orders and billing. It fails for the plan `trial`. */
-function trace(number) {
-  const [traceId, plan] = [randomBytes(16).toString('hex'), number % 3 ? 'paid' : 'trial'];
+/** Returns one request through front, orders and billing. It fails for the plan `trial`, which is new. */
+function trace(number, minutesAgo) {
+  const end_ms = Date.now() - 60_000 * minutesAgo;
+  const [traceId, plan] = [randomBytes(16).toString('hex'), number % 3 || minutesAgo > 2 ? 'paid' : 'trial'];
   const status = { code: plan === 'trial' ? 2 : 0 };
   const exception = {
     name: 'exception',
@@ -26,7 +27,7 @@ function trace(number) {
         spans: [
           {
             ...{ traceId, spanId: `${id}`.repeat(16), parentSpanId: `${parent}`.repeat(16), kind, name, status },
-            ...{ startTimeUnixNano: `${Date.now() - 50}000000`, endTimeUnixNano: `${Date.now()}000000`, ...more },
+            ...{ startTimeUnixNano: `${end_ms - 50}000000`, endTimeUnixNano: `${end_ms}000000`, ...more },
           },
         ],
       },
@@ -47,15 +48,19 @@ const output = async (...args) => (await incident.run('services', ...args)).out.
 before(async () => {
   if (skip) return;
   incident = await startIncident();
-  await incident.send('traces', { resourceSpans: Array.from({ length: 60 }, (_, i) => trace(i)).flat() });
-  await until('billing has its figures and spans', async () => /KeyError 20/.test(await output('billing')));
+  for (const minutesAgo of [4, 3, 2, 1, 0])
+    await incident.send('traces', { resourceSpans: Array.from({ length: 60 }, (_, i) => trace(i, minutesAgo)).flat() });
+  await until('billing has its figures and spans', async () => /KeyError 60/.test(await output('billing')));
 });
 after(() => incident?.stop());
 
 test('the list and the calls have the incident and its exception', { skip }, async () => {
   const list = await output();
-  assert.match(list, /\nfront, orders and billing fail, since .*\n 100 % POST \/charge of billing .*KeyError: vat/);
-  assert.match(list, /\n about 20 failed requests; 20 of 20 /);
+  assert.match(
+    list,
+    /\nfront, orders and billing fail, since .*\n 100 % POST \/charge of billing: KeyError: vat, in \d+ of \d+ failed traces/,
+  );
+  assert.match(list, /\n about \d+ failed requests; (\d+) of \1 /);
   assert.match(list, /`gateway services billing` shows the details/);
   assert.match(await output('--calls'), /\norders billing .* more errors since [^]*\nbilling shop \(database\) /);
 });
@@ -64,14 +69,14 @@ test('the details of a service have its route, exception, statement and differen
   const page = await output('billing');
   for (const expected of [
     /\nPOST \/charge .* more errors since /,
-    /\nKeyError 20 0 [0-9a-f]{32} vat\n/,
-    / 60 0 [0-9a-f]{32} SELECT \? FROM t WHERE id = \?\n/,
-    /20 of 60 requests failed, and these attributes set them apart:\n.*\n100 % 0 % plan=trial\n/,
+    /\nKeyError 60 0 [0-9a-f]{32} vat\n/,
+    / 300 0 [0-9a-f]{32} SELECT \? FROM t WHERE id = \?\n/,
+    /60 of \d+ requests failed, and these attributes set them apart:\n.*\n100 % 0 % plan=trial\n/,
   ])
     assert.match(page, expected);
   const { exceptions } = JSON.parse(await output('billing', '--route=POST /charge', '--format=json'));
   const { out } = await incident.run('traces', '--grep', exceptions[0].traces_search);
-  assert.equal(out.trimEnd().split('\n').length, 20);
+  assert.equal(out.trimEnd().split('\n').length, 60);
 });
 
 test('an unknown service or route is named', { skip }, async () => {

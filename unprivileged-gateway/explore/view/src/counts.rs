@@ -33,11 +33,6 @@ fn bucket_of(duration_ns: u64) -> u8 {
     u8::try_from(doublings as usize * MIDPOINTS.len() + steps).unwrap_or(u8::MAX)
 }
 
-/// Returns whether a node has so few of the records that it cannot change their p95.
-pub(crate) fn is_negligible(records: u64, others: u64) -> bool {
-    records.saturating_mul(19) < others
-}
-
 impl Counts {
     /// Adds a record without a duration.
     pub(crate) fn add(&mut self, at_ms: u64, has_failed: bool) {
@@ -74,8 +69,18 @@ impl Counts {
         self
     }
 
-    pub(crate) fn failed_share(&self) -> f64 {
-        self.failures as f64 / self.records.max(1) as f64
+    pub(crate) fn without_histogram(&self) -> Counts {
+        Counts { buckets: Vec::new(), ..*self }
+    }
+
+    /// Requests and calls have durations, and log lines have none.
+    pub(crate) fn has_durations(&self) -> bool {
+        self.total_ms > 0.0
+    }
+
+    /// Returns the number of the records above a duration, or else that of the failures.
+    pub(crate) fn bad(&self, slow_above_ms: Option<f64>) -> u64 {
+        slow_above_ms.map_or(self.failures, |ms| self.longer_than(ms))
     }
 
     pub(crate) fn mean_ms(&self) -> f64 {
@@ -97,8 +102,8 @@ impl Counts {
     }
 
     pub(crate) fn longer_than(&self, ms: f64) -> u64 {
-        let longer = self.buckets.iter().filter(|(bucket, _)| bucket_ms(*bucket) > ms);
-        longer.map(|(_, count)| u64::from(*count)).sum()
+        let first = self.buckets.partition_point(|(bucket, _)| bucket_ms(*bucket) <= ms);
+        self.buckets[first..].iter().map(|(_, count)| u64::from(*count)).sum()
     }
 }
 

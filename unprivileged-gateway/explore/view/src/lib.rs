@@ -246,7 +246,7 @@ impl View {
 
     /// Returns the services that have open incidents in the figures of this node, with their numbers.
     pub fn open_incidents(&self, now_ms: u64) -> Vec<(String, u64)> {
-        self.buffers().services.open_incidents(now_ms)
+        self.buffers().services.snapshot(now_ms).open_incidents()
     }
 
     /// Wakes the readers that wait for further commits.

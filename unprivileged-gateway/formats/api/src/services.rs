@@ -280,6 +280,9 @@ deserializable!(
         pub differences: Vec<String>,
         /// What the users notice, such as `front and orders fail`.
         pub text: String,
+        /// Whether no requests at the system's entry have suffered from it. Only the page of a service lists such a
+        /// change.
+        pub is_internal: bool,
     }
 
     /// How the spans of a selection differ from the normal ones of the same names.

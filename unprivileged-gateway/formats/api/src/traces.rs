@@ -8,7 +8,7 @@ use std::sync::Arc;
 serializable!(
     pub struct TracesResponse {
         pub covers: CoveredRange,
-        /// The number of traces in the view, before filtering.
+        /// The number of traces in the view, before filtering. With `own=0` it omits the gateway's own.
         pub total: u64,
         pub matched: u64,
         /// The services of all traces in the view.

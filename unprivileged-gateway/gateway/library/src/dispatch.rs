@@ -76,22 +76,17 @@ pub fn main(before_serving: fn()) -> ExitCode {
             Ok(loaded) => exit_code(commands::leave::run(&loaded.config, &mut stdout(), &mut stderr())),
             Err(code) => code,
         },
-        Invocation::Targets { request, shown } => match locate(&request) {
+        Invocation::Targets { request, shown } => match locate_to_read(&request) {
             Ok(loaded) => exit_code(commands::targets::run(&loaded.config, &shown, &mut stdout(), &mut stderr())),
             Err(code) => code,
         },
-        Invocation::Problems { request, scope, format } => match locate(&request) {
+        Invocation::Problems { request, scope, format } => match locate_to_read(&request) {
             Ok(loaded) => {
                 exit_code(commands::problems::run(&loaded.config, &scope, format, &mut stdout(), &mut stderr()))
             }
-            Err(code) => {
-                eprintln!(
-                    "help: to ask a gateway that runs with its previous configuration, pass --http and --storage"
-                );
-                code
-            }
+            Err(code) => code,
         },
-        Invocation::Top { request, refresh } => match locate(&request) {
+        Invocation::Top { request, refresh } => match locate_to_read(&request) {
             Ok(loaded) => exit_code(commands::top::run(&loaded.config, refresh, &mut io::stdout(), &mut stderr())),
             Err(code) => code,
         },
@@ -104,7 +99,7 @@ pub fn main(before_serving: fn()) -> ExitCode {
             Err(code) => code,
         },
         Invocation::Support { request, output } => support(&request, output.as_deref()),
-        Invocation::Query { request, query } => match locate(&request) {
+        Invocation::Query { request, query } => match locate_to_read(&request) {
             Ok(loaded) => exit_code(commands::query::run(&loaded.config, &query, &mut io::stdout(), &mut stderr())),
             Err(code) => code,
         },
@@ -157,6 +152,22 @@ fn support(request: &Request, output: Option<&std::path::Path>) -> ExitCode {
         },
     };
     exit_code(commands::support::run(&loaded, errors.as_ref(), output, &mut stdout(), &mut stderr()))
+}
+
+/// A command that only reads needs the address and the token, so an error elsewhere in the file does not stop it.
+fn locate_to_read(request: &Request) -> Result<Loaded, ExitCode> {
+    match locate::despite_errors(request) {
+        Some((loaded, _)) if locate::is_running(&loaded) => {
+            eprintln!(
+                "warning: the configuration has errors, which `gateway check` prints; asking the running gateway"
+            );
+            Ok(loaded)
+        }
+        Some(_) => locate(request).inspect_err(|_| {
+            eprintln!("help: to ask a gateway that runs with its previous configuration, pass --http and --storage");
+        }),
+        None => locate(request),
+    }
 }
 
 /// Returns the configuration of the gateway that a command should query.

@@ -353,6 +353,7 @@ async fn start(
         telemetry,
         systemd: systemd.clone(),
         reloads,
+        applied: (crate::reload::fingerprint(loaded), None),
     };
     let reloading = reloader.run(reload_requests, hang_up, stopped.clone());
     let supervising = component::watched("supervisor", storage.store.telemetry().clone(), stopped, reloading);

@@ -40,6 +40,12 @@ impl Loaded {
         let entries = node.and_then(|node| if let Value::Map(entries) = &node.value { Some(entries) } else { None });
         match value {
             Json::Object(map) if !map.is_empty() => {
+                // A section that is written as `{}` turns something on, although all of its values are defaults.
+                let is_default = |place: Place| self.sources.layer_of(place) == Layer::Default;
+                let has_only_defaults = entries.is_some_and(|all| all.iter().all(|entry| is_default(entry.key_place)));
+                if has_only_defaults && key_place.is_some_and(|place| !is_default(place)) {
+                    self.collect(&Json::Object(Default::default()), key_place, node, path.clone(), rows);
+                }
                 let written: BTreeMap<_, _> = entries.into_iter().flatten().map(|entry| (&entry.key, entry)).collect();
                 for (key, value) in map {
                     let (key_place, node) = written.get(key).map(|entry| (entry.key_place, &entry.node)).unzip();

@@ -51,7 +51,7 @@ pub(super) fn hide_secrets(node: &Node, shape: Option<&Schema>, sources: &mut So
                 hide_secrets(&entry.node, Some(crate::validate::shape_of_condition(entry, nested, of_field)), sources);
             }
         }
-        (Value::List(items), Some(Schema::Conditions(_))) => {
+        (Value::List(items), Some(Schema::Conditions(_) | Schema::Enum(_))) => {
             for item in items {
                 hide_secrets(item, shape, sources);
             }

@@ -3,6 +3,7 @@
 //! A test compares the names with `docs/reference/metrics.md`.
 
 use crate::exposition::{Family, Labels};
+use crate::source::Source;
 use crate::{Histogram, QUARANTINE, StatusSnapshot, Telemetry, buckets};
 use model::signal::Signal;
 use std::collections::BTreeMap;
@@ -50,7 +51,14 @@ fn records_in(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<Family> {
     }
     let mut refused =
         Family::counter("bulkhead_refused_records", "Records that were refused, so their sender still has them.");
+    // A zero lets `rate` see the first refusal, but hundreds of them for unused sources would only cost series. One
+    // source always has them, so that the metric exists.
+    let mut in_use = telemetry.sources();
+    in_use.retain(|row| row.accepted + row.refused > 0 || (row.source, row.signal) == (Source::OtlpHttp, Signal::Logs));
     for ((source, signal, reason), count) in telemetry.0.refused.lock().iter() {
+        if !in_use.iter().any(|row| (row.source, row.signal) == (*source, *signal)) {
+            continue;
+        }
         let labels = vec![("signal", text(signal)), ("source", text(source.name())), ("reason", (*reason).to_owned())];
         refused.count(labels, *count);
     }

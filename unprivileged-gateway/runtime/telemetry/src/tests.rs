@@ -300,6 +300,18 @@ fn every_queue_has_capacity_even_before_its_wal_is_known() {
 }
 
 #[test]
+fn a_source_has_series_of_refusals_once_it_is_in_use() {
+    let telemetry = Telemetry::new();
+    let series = || {
+        let text = text_of(&telemetry, &StatusSnapshot::default(), Format::Classic);
+        text.lines().filter(|line| line.starts_with("bulkhead_refused_records_total")).count()
+    };
+    assert_eq!(series(), REFUSAL_REASONS.len());
+    telemetry.accepted(Source::OtlpGrpc, Signal::Traces, 1, 1);
+    assert_eq!(series(), 2 * REFUSAL_REASONS.len());
+}
+
+#[test]
 fn a_registered_destination_is_exported_at_zero() {
     let telemetry = Telemetry::new();
     let destination = telemetry.register(loki("logs"));

@@ -82,6 +82,7 @@ pub use relay::Relayed;
 pub use release::{Releases, sampling};
 pub use role::{Role, view_id};
 pub use storage::Storage;
+pub use usage::job_of_scrape;
 pub use watch::watch;
 
 use crate::reader::progress::{self, ProgressFiles};

@@ -113,6 +113,11 @@ fn names<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> [&'a str; 3] {
     names
 }
 
+/// Returns the job of a scrape, which is that of its first series.
+pub fn job_of_scrape(raw: &[u8]) -> &str {
+    names_of_series(children(raw, write_request::TIMESERIES).next().unwrap_or_default())[0]
+}
+
 fn names_of_series(series: &[u8]) -> [&str; 3] {
     names(children(series, time_series::LABELS).filter_map(|label| {
         let name = children(label, label::NAME).next()?;

@@ -328,3 +328,20 @@ async fn the_lines_of_pods_are_counted_merged_and_held_back() {
         receives(&backend, PUSH, &["- again", "- again", "- health", "- once"]);
     });
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn the_host_and_the_gateway_each_have_their_series() {
+    let _guard = shared().await;
+    let mut setup = retaining();
+    let send = "send: { remote_write: { mimir: { url: 'http://127.0.0.1:9/push' } } }";
+    setup.extra = format!("scrape: {{ host: {{ interval: 1s }}, self: {{ interval: 1s }} }}\n{send}\n");
+    block_in_place(|| {
+        let _gateway = setup.start();
+        eventually("both senders have series", TIMEOUT, || {
+            let senders = causes(&setup)["senders"].take();
+            let has_series = |sender: &&Value| sender["figures"]["series"].as_u64() > Some(10);
+            (senders.as_array().into_iter().flatten().filter(has_series).count() == 2).then_some(()).ok_or(senders)
+        });
+    });
+}

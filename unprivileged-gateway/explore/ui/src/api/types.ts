@@ -356,6 +356,11 @@ export interface Cause {
   differences: string[];
   examined: number;
   example: SpanReference;
+  /**
+   * Whether no requests at the system's entry have suffered from it. Only the page of a service lists such a
+   * change.
+   */
+  is_internal: boolean;
   /** What differs from normal, the largest share first. */
   lines: IncidentLine[];
   /** A normal request of the same route, or null if none is stored. */
@@ -2490,7 +2495,7 @@ export interface TracesResponse {
   overview: TraceSummary[];
   /** The services of all traces in the view. */
   services: string[];
-  /** The number of traces in the view, before filtering. */
+  /** The number of traces in the view, before filtering. With `own=0` it omits the gateway's own. */
   total: number;
   traces: TraceSummary[];
 }

@@ -1,6 +1,6 @@
 // The explanations above the flame graph of why samples or names are missing.
-import type { ProbeResponse, ProfileResponse, ProfileSource } from '../api/types';
-import { h, type Child } from '../dom/element';
+import type { IncompleteSamples, ProbeResponse, ProfileResponse, ProfileSource } from '../api/types';
+import { h, region, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { link } from '../dom/parts';
 import { probeMissingNotice } from '../probe/state';
@@ -10,26 +10,33 @@ export const NO_PROCESS =
   'directly. Behind a proxy or a collector, send the resource attribute process.pid; in Python, set ' +
   'OTEL_EXPERIMENTAL_RESOURCE_DETECTORS=process.';
 
-/** From this share of incomplete samples on, the reasons are shown without a click. */
-const OPEN_SHARE = 0.2;
 const SOURCES: Record<ProfileSource, string> = { probe: 'the probe', pull: 'pulled profiles', push: 'pushed profiles' };
 
-function incomplete({ samples, incomplete_samples, incomplete: parts }: ProfileResponse, isOpen?: boolean): Child {
+const sumOf = (parts: IncompleteSamples[]): number => parts.reduce((sum, part) => sum + part.samples, 0);
+
+/** Returns the reasons that have the same remedy, the largest group first. */
+function byRemedy(parts: IncompleteSamples[]): [string, IncompleteSamples[]][] {
+  const groups = new Map<string, IncompleteSamples[]>();
+  for (const part of parts) groups.set(part.remedy, [...(groups.get(part.remedy) ?? []), part]);
+  return [...groups].sort(([, a], [, b]) => sumOf(b) - sumOf(a));
+}
+
+function incomplete({ samples, incomplete_samples, incomplete: parts }: ProfileResponse, isOpen = false): Child {
   if (!incomplete_samples) return null;
 
-  const share = incomplete_samples / samples;
-  const reason = (part: (typeof parts)[number]) =>
+  const cause = (part: IncompleteSamples) =>
+    h('li', format.percent(part.samples / samples), ' ', h('bdi', format.shown(part.cause)));
+  const group = ([remedy, causes]: [string, IncompleteSamples[]]) =>
     h(
       'li',
-      h('b', format.percent(part.samples / samples)),
-      ' ',
-      h('bdi', format.shown(`${part.cause} ${part.remedy}`)),
+      h('b', format.percent(sumOf(causes) / samples), ' ', h('bdi', format.shown(remedy))),
+      h('ul', causes.map(cause)),
     );
   return h(
     'details.incomplete.t2',
-    { testid: 'incomplete', open: isOpen ?? share >= OPEN_SHARE },
-    h('summary', `${format.percent(share)} of the samples lack callers or names`),
-    h('ul', parts.map(reason)),
+    { testid: 'incomplete', open: isOpen },
+    h('summary', `${format.percent(incomplete_samples / samples)} of the samples lack callers or names`),
+    h('div.scroll', region('Reasons for missing names'), h('ul', byRemedy(parts).map(group))),
   );
 }
 

@@ -433,6 +433,8 @@ class ProfilesPage {
     const named = reasons
       .slice(0, REASONS_SHOWN)
       .map(([name, n]) => `${endTitle(name)} ${format.percent(n / (profile.samples || 1))}`);
+    // The list of reasons above the chart says the same.
+    this.#cut.hidden = profile.incomplete_samples > 0;
     text(
       this.#cut,
       profile.samples

@@ -8,6 +8,7 @@ import { during, mapRoute, named, serviceRoute, to } from './figures';
 
 const BANNERS_SHOWN = 4;
 const LINES_SHOWN = 3;
+const INTERNAL = "; no incident, because no requests at the system's entry suffer";
 
 export interface Incidents {
   causes: readonly Cause[];
@@ -98,11 +99,18 @@ export function evidenceOf(cause: Cause): Child {
 /** Returns a banner for each incident, of which only the first is unfolded. `actions` makes further links. */
 export function banners(incidents: Incidents, actions: (cause: Cause) => Child): Child {
   const banner = (cause: Cause, at: number) => {
-    const headline = [h('b', named(cause.text)), cause.since_ms !== null && `, ${timesOf(cause)}`];
+    const headline = [
+      h('b', named(cause.text)),
+      cause.since_ms !== null && `, ${timesOf(cause)}`,
+      cause.is_internal && INTERNAL,
+    ];
     const links = [cause.requests > 0 && to(searchRoute(cause), hitOf(cause)), evidenceOf(cause), actions(cause)];
     return h(
       'div.banner.cause',
-      { class: cause.until_ms !== null ? 'over' : cause.symptom === 'errors' && 'risk', testid: 'cause' },
+      {
+        class: cause.until_ms !== null ? 'over' : cause.symptom === 'errors' && !cause.is_internal && 'risk',
+        testid: 'cause',
+      },
       fold(keyOf(cause), at === 0, headline, linesOf(cause), h('div.row.evidence', links)),
     );
   };

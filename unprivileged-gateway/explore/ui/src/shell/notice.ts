@@ -17,14 +17,8 @@ export function linkNotice(stream: Stream, status: StatusResponse | null): Child
       h('b', 'Authentication required.'),
       h(
         'span',
-        `Response: ${stream.why}. Open the URL that the gateway printed at startup (it ends in ?token=…), ` +
-          'or read the token from the file ',
-        h('code', 'token'),
-        ' in the storage directory (',
-        h('code', status?.storage.path ?? 'storage.path'),
-        ') and open ',
-        h('code', `${location.origin}/?token=…`),
-        `. If http.auth is set, use the credentials configured there. ${retry}`,
+        `Response: ${stream.why}. `,
+        h('button.linklike', { onclick: () => location.reload() }, 'Sign in again'),
       ),
     );
   }

@@ -110,7 +110,7 @@ fn explained((reason, samples): (Reason, u64)) -> IncompleteSamples {
         Reason::NoSymbols(path) => part(
             "no_symbols",
             &format!("{path} has no symbols for the running function."),
-            "Install its debug file below /usr/lib/debug/.build-id, or do not strip it.",
+            "Install the debug file below /usr/lib/debug/.build-id, or do not strip the program.",
         ),
         Reason::DotNet => part(
             "dotnet",

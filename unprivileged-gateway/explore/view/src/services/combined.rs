@@ -1,8 +1,7 @@
 //! Combines the services of several nodes.
 //!
 //! Each node contributes its tracks, and the marks and causes are found in their sum as on one node. Counts and
-//! histograms add up exactly. A live baseline has only its p95, so [`Track::merge`] chooses one node's. The limits of
-//! one node also apply to the sum.
+//! histograms add up exactly. The limits of one node also apply to the sum.
 
 use super::causes;
 use super::details::{Details, Examined, Scope};
@@ -24,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The version of the encoding. Fields are identified by position, so any change of a contained type needs a new one.
-pub const COUNTS_VERSION: &str = "2";
+pub const COUNTS_VERSION: &str = "3";
 /// The maximum number of pods with their cores, and of scraped jobs.
 const NAMES_MAX: usize = 100_000;
 
@@ -115,12 +114,7 @@ impl ServiceCounts {
 
     /// All tracks keep their periods, because an incident compares their rates with earlier ones.
     pub(super) fn of(services: &Services, minutes: Option<u64>) -> ServiceCounts {
-        let mut by_name = services.by_name.clone();
-        for service in by_name.values_mut().filter(|_| minutes.is_none()) {
-            for track in service.tracks() {
-                track.forget_runs();
-            }
-        }
+        let by_name = services.by_name.clone();
         let mut services = Services { by_name, addresses: services.addresses.clone(), times: Vec::new(), ..*services };
         services.periods.minutes = minutes;
         ServiceCounts { services, ..ServiceCounts::default() }

@@ -97,7 +97,7 @@ impl Snapshot<'_> {
             p95_ms: calls.iter().fold(Counts::default(), |sum, call| sum.merge(&call.counts)).p95_ms(),
         }));
         let mut calls = self.calls(|_, _| true);
-        let Incidents { causes, unexplained, .. } = causes::find(self, evidence);
+        let Incidents { causes, unexplained, .. } = causes::find(self, evidence).at_entries();
 
         // Only the traces show that the messages of a queue wait.
         for cause in causes.iter().filter(|cause| cause.wait_ms.is_some()) {

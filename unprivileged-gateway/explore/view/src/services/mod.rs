@@ -8,12 +8,13 @@
 
 mod baseline;
 mod causes;
+mod chance;
 pub(crate) mod changes;
 pub(super) mod combined;
 pub(super) mod details;
+mod entries;
 pub(super) mod evidence;
 mod map;
-mod marks;
 mod periods;
 pub(super) mod replay;
 pub(super) mod saved;
@@ -35,7 +36,7 @@ use serde::{Deserialize, Serialize};
 use service::{Readings, Service};
 use std::collections::{BTreeMap, HashSet};
 use times::{TimeSearch, Times};
-use track::Observation;
+use track::{Observation, Track};
 
 const SERVICES_MAX: usize = 500;
 const INSTANCES_MAX: usize = 64;
@@ -53,8 +54,6 @@ const UNKNOWN_PEER: &str = "unknown";
 const PAIRING_MS: u64 = 10_000;
 /// A service that has stopped sending is listed for this long.
 const SILENT_MS_MAX: u64 = 60 * MINUTE_MS;
-/// Fewer records are not enough to detect a change of latency or rate.
-const RECORDS_MIN: u64 = 10;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Direction {
@@ -300,19 +299,6 @@ impl Services {
         self.calls_cut_in.take_if(|period| period.saturating_add(POINTS) <= self.periods.number(now_ms));
     }
 
-    /// Returns the services that have open incidents, with their numbers. A healthy service is not read at all.
-    pub(super) fn open_incidents(&mut self, now_ms: u64) -> Vec<(String, u64)> {
-        let mut found = Vec::new();
-        for (name, service) in &mut self.by_name {
-            if service.tracks().any(|track| track.was_marked()) {
-                service.advance(self.periods, now_ms);
-                found.push((name.clone(), service.read(name, self.periods, now_ms).open_incidents()));
-            }
-        }
-        found.retain(|(_, count)| *count > 0);
-        found
-    }
-
     pub(super) fn instances(&self) -> impl Iterator<Item = (&Instance, &str)> {
         self.by_name
             .iter()
@@ -338,8 +324,18 @@ impl Services {
             }
             readings
         };
+        let mut callers: BTreeMap<&str, Vec<(&str, &Track)>> = BTreeMap::new();
+        for (name, service) in &self.by_name {
+            for (callee, calls) in &service.calls {
+                if callee.kind == NodeKind::Service && callee.name != *name {
+                    callers.entry(&callee.name).or_default().push((name, calls));
+                }
+            }
+        }
         Snapshot {
             services: self.by_name.iter().map(read).collect(),
+            callers,
+            tracks: self.parts + self.by_name.len(),
             now_ms,
             times: &self.times,
             oldest_ms: self.by_name.values().map(|service| service.first_ms).min().unwrap_or(0),
@@ -357,6 +353,10 @@ fn is_error_level(level: &str) -> bool {
 /// Serves the queries. Their `has_metrics` returns whether a service has recent samples, which show that it runs.
 pub(super) struct Snapshot<'a> {
     services: Vec<Readings<'a>>,
+    /// The services that call each service, with their calls.
+    callers: BTreeMap<&'a str, Vec<(&'a str, &'a Track)>>,
+    /// The number of the services, routes and calls.
+    tracks: usize,
     now_ms: u64,
     times: &'a [(TimeSearch, Times)],
     oldest_ms: u64,
@@ -371,7 +371,7 @@ impl Snapshot<'_> {
     }
 
     pub(super) fn list(&self, evidence: &Evidence, has_metrics: impl Fn(&str) -> bool) -> ServicesResponse {
-        let Incidents { causes, unexplained, .. } = causes::find(self, evidence);
+        let Incidents { causes, unexplained, .. } = causes::find(self, evidence).at_entries();
         let mut services: Vec<ServiceSummary> =
             self.services.iter().map(|service| service.summary(self.oldest_ms, &has_metrics)).collect();
         for row in services.iter_mut().filter(|row| row.change > ServiceChange::Slower) {

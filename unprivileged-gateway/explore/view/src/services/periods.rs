@@ -5,6 +5,7 @@
 //! one curve.
 
 use serde::{Deserialize, Serialize};
+use std::ops::Range;
 
 pub(super) const MINUTE_MS: u64 = 60_000;
 /// The number of periods in a curve.
@@ -51,7 +52,7 @@ impl Periods {
         self.origin_ms.saturating_add(number.saturating_mul(self.length_ms))
     }
 
-    /// Returns the first period that is not settled at `now_ms`. Earlier ones make the baselines.
+    /// Returns the first period of a time range, or else the previous minute.
     pub(super) fn first_open(self, now_ms: u64) -> u64 {
         self.first.unwrap_or(self.number(now_ms).saturating_sub(1))
     }
@@ -81,6 +82,11 @@ impl Clock {
 
     pub(super) fn covered_from_ms(self) -> u64 {
         self.periods.start_ms(self.first_covered())
+    }
+
+    /// Returns the periods of a time, as far as the figures cover it.
+    pub(super) fn covered(self, time: Range<u64>) -> Range<u64> {
+        self.periods.number(time.start).max(self.first_covered())..self.periods.number(time.end.saturating_sub(1)) + 1
     }
 
     /// Returns the clock of records that become known `delay_ms` after their time, so that the latest are missing.

@@ -1,19 +1,19 @@
 //! The tracks of one service: its requests, routes, calls and log lines.
 
-use super::baseline::FAILURES_MIN;
+use super::OTHER_ROUTE;
 use super::periods::{Clock, MINUTE_MS, POINTS, Periods};
 use super::starts::Starts;
 use super::times::{TimeSearch, Times};
 use super::track::{Observation, Reading, Track};
-use super::{OTHER_ROUTE, RECORDS_MIN};
 use api::{Instance, NodeName, Route, ServiceChange, ServiceSummary, Symptom};
 use expression::REQUEST_NAME;
 use expression::query::field_term;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A service that was active for a shorter time is a job that has finished.
+/// A service that was active for a shorter time, or has sent fewer records, is a job that has finished.
 const ACTIVE_MS_MIN: u64 = 2 * MINUTE_MS;
+const RECORDS_MIN: u64 = 10;
 /// A deploy this long before a symptom is named with it.
 const DEPLOY_BEFORE_MS: u64 = 2 * MINUTE_MS;
 /// A new version may end its first request this long after the first bad request of its callers.
@@ -74,18 +74,10 @@ pub(super) struct Readings<'a> {
 }
 
 impl Service {
-    pub(super) fn tracks(&mut self) -> impl Iterator<Item = &mut Track> {
-        let parts = self.routes.values_mut().chain(self.calls.values_mut()).chain(self.messages.values_mut());
-        [&mut self.requests, &mut self.lines].into_iter().chain(parts)
-    }
-
-    fn parts(&mut self) -> impl Iterator<Item = &mut Track> {
-        self.routes.values_mut().chain(self.calls.values_mut()).chain(self.messages.values_mut())
-    }
-
     /// Removes all that is counted again after a restart.
     pub(super) fn keep_baselines(&mut self) {
-        for track in self.tracks() {
+        let parts = self.routes.values_mut().chain(self.calls.values_mut()).chain(self.messages.values_mut());
+        for track in parts.chain([&mut self.requests, &mut self.lines]) {
             track.keep_baselines();
         }
         self.latest_period = 0;
@@ -115,30 +107,16 @@ impl Service {
         is_recent
     }
 
-    /// Settles the periods that are no longer open at `now_ms`, and removes those that no curve shows.
+    /// Settles and removes what no curve shows at `now_ms`.
     pub(super) fn advance(&mut self, periods: Periods, now_ms: u64) {
-        loop {
-            let open = self.tracks().filter_map(|track| track.first_open()).min();
-            let Some(open) = open.filter(|open| *open < periods.first_open(now_ms)) else { break };
-            for track in self.routes.values_mut() {
-                track.settle(periods, open, false);
-            }
-            let has_slow_route = self.routes.values().any(Track::was_slower);
-            self.requests.settle(periods, open, has_slow_route);
-            self.lines.settle(periods, open, false);
-            let is_incident = has_slow_route || self.requests.was_slower();
-            for track in self.parts() {
-                track.settle(periods, open, is_incident);
-            }
-        }
         let first = periods.first_of_curves(now_ms);
         self.late.take_if(|(arrived_ms, _)| *arrived_ms < periods.start_ms(first));
         self.starts.keep_from(periods.start_ms(first));
-        self.requests.keep_from(first);
-        self.lines.keep_from(first);
-        self.routes.retain(|_, track| track.keep_from(first));
-        self.calls.retain(|_, track| track.keep_from(first));
-        self.messages.retain(|_, track| track.keep_from(first));
+        self.requests.settle(periods, now_ms);
+        self.lines.settle(periods, now_ms);
+        self.routes.retain(|_, track| track.settle(periods, now_ms));
+        self.calls.retain(|_, track| track.settle(periods, now_ms));
+        self.messages.retain(|_, track| track.settle(periods, now_ms));
         self.instances.retain(|_, last| *last >= first);
     }
 
@@ -172,17 +150,13 @@ pub(super) fn since_ms(reading: &Reading, symptom: Symptom) -> Option<u64> {
 impl<'a> Readings<'a> {
     /// Returns the routes that have a symptom. A route may be too rare to change the figures of its service.
     fn marked_routes(&self, symptom: Symptom) -> impl Iterator<Item = &(&'a str, Reading)> {
-        let is_judged = |reading: &Reading| reading.counts.records > 0;
-        self.routes.iter().filter(move |(_, reading)| is_judged(reading) && since_ms(reading, symptom).is_some())
+        self.routes.iter().filter(move |(_, reading)| since_ms(reading, symptom).is_some())
     }
 
     /// Returns the time since which the service or one of its routes has a symptom.
     pub(super) fn since_ms(&self, symptom: Symptom) -> Option<u64> {
-        let own = since_ms(&self.requests, symptom).filter(|_| self.requests.counts.records > 0);
-        // Among many routes with rare failures, one would always have more than usual by chance.
-        let is_clear = |reading: &Reading| symptom == Symptom::Delay || reading.counts.failures >= FAILURES_MIN;
-        let routes = self.marked_routes(symptom).filter(|(_, reading)| is_clear(reading));
-        own.or_else(|| routes.filter_map(|(_, reading)| since_ms(reading, symptom)).min())
+        let of_routes = self.routes.iter().filter_map(|(_, reading)| since_ms(reading, symptom));
+        since_ms(&self.requests, symptom).or(of_routes.min())
     }
 
     pub(super) fn change(&self) -> ServiceChange {

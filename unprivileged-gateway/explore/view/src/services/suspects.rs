@@ -3,18 +3,17 @@
 //! Bad requests are drawn from the periods of the whole incident, in proportion to their numbers there. Normal ones
 //! come from the minutes before it.
 
-use super::baseline::FAILURES_MIN;
+use super::baseline::Mark;
+use super::entries::Verdict;
 use super::evidence::SETTLED_MS;
-use super::marks::Mark;
 use super::periods::{Clock, MINUTE_MS};
 use super::service::Readings;
 use super::track::{Reading, Track};
 use super::{OTHER_ROUTE, Snapshot};
-use crate::counts::Counts;
 use api::{NodeName, Symptom};
 use expression::REQUEST_NAME;
 use expression::query::field_term;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 /// The traces of at most this many services or routes are examined for each symptom, and of this many queues.
@@ -25,20 +24,11 @@ const CALLS_MAX: usize = 200;
 const ROUTES_MAX: usize = 5;
 /// Of the times in which one route has had a symptom, this many of the largest are examined.
 const MARKS_MAX: usize = 4;
-/// This share of the requests is taken to be slow on any day.
-const USUAL_SLOW_SHARE: f64 = 0.01;
-/// The mark of a slowdown is reliable with many requests, so at most this many slow ones are put down to chance.
-const SLOW_BY_CHANCE_MAX: f64 = 4.0;
 /// The bad requests of a suspect are drawn in this many equal parts.
 const BAD_REQUESTS: usize = 20;
 const PARTS: usize = 5;
 const NORMAL_REQUESTS: usize = 12;
 const NORMAL_BEFORE_MS: u64 = 30 * MINUTE_MS;
-/// A mark appears by chance now and then. An incident needs this many standard deviations more than the usual failures.
-const DEVIATIONS_MIN: f64 = 4.0;
-/// A large suspect has this many bad requests, and this multiple of their usual rate.
-const LARGE_REQUESTS_MIN: u64 = 20;
-const LARGE_FROM: f64 = 10.0;
 /// A queue is examined if a consumer has got this many messages fewer than were published, and this share of them.
 const MISSING_MESSAGES_MIN: f64 = 20.0;
 const MISSING_SHARE_MIN: f64 = 0.1;
@@ -60,6 +50,7 @@ pub struct Suspect {
     /// The end of the incident, unless it goes on.
     pub(super) ended_ms: Option<u64>,
     pub(super) slow_above_ms: f64,
+    pub(super) verdict: Verdict,
     /// The number of the bad requests in the time of the figures.
     pub(super) requests: u64,
     /// The failures, or the milliseconds, beyond the usual.
@@ -128,6 +119,7 @@ impl Suspect {
             ended_ms: Some(range.end),
             slow_above_ms: min_ms,
             requests: count,
+            verdict: Verdict::Incident,
             draws,
             ..Suspect::default()
         }
@@ -162,11 +154,6 @@ impl Suspect {
         self.since_ms <= until_ms && since_ms <= self.until_ms
     }
 
-    /// Whether it is an incident whatever its traces show.
-    pub(super) fn is_large(&self) -> bool {
-        self.queue.is_none() && self.requests >= LARGE_REQUESTS_MIN && self.bad_per_s >= LARGE_FROM * self.usual_per_s
-    }
-
     pub(super) fn has_same_requests(&self, other: &Suspect) -> bool {
         (&self.service, &self.route, &self.queue, self.symptom)
             == (&other.service, &other.route, &other.queue, other.symptom)
@@ -197,10 +184,10 @@ impl Snapshot<'_> {
     /// Returns what is marked, the largest changes first.
     pub(super) fn suspects(&self) -> Vec<Suspect> {
         let largest = |mut suspects: Vec<Suspect>, count| {
-            suspects.sort_by(|a, b| b.excess.total_cmp(&a.excess));
+            suspects.sort_by(|a, b| b.verdict.cmp(&a.verdict).then(b.excess.total_cmp(&a.excess)));
             suspects.into_iter().take(count)
         };
-        let of = |symptom| self.services.iter().flat_map(|service| service.suspects(symptom)).collect();
+        let of = |symptom| self.services.iter().flat_map(|service| self.marked_requests(service, symptom)).collect();
         let queues = self.services.iter().flat_map(|service| {
             service.service.messages.iter().filter_map(|(queue, consumed)| self.behind(service, queue, consumed))
         });
@@ -210,9 +197,33 @@ impl Snapshot<'_> {
         marked.chain(largest(queues.collect(), QUEUES_MAX)).collect()
     }
 
-    /// Returns the marked calls, the largest changes first.
+    /// Returns the services that have open incidents, each with the number of its symptoms.
+    pub(crate) fn open_incidents(&self) -> Vec<(String, u64)> {
+        let mut all = self.marked_calls();
+        for service in &self.services {
+            all.extend([Symptom::Errors, Symptom::Delay].into_iter().flat_map(|it| self.marked_requests(service, it)));
+        }
+
+        let mut found: BTreeMap<String, BTreeSet<Symptom>> = BTreeMap::new();
+        for Suspect { service, symptom, ended_ms, verdict, .. } in all {
+            if ended_ms.is_none() && verdict == Verdict::Incident {
+                found.entry(service).or_default().insert(symptom);
+            }
+        }
+        found.into_iter().map(|(service, symptoms)| (service, symptoms.len() as u64)).collect()
+    }
+
+    /// Returns the marked calls that chance does not explain, the largest changes first.
     pub(super) fn marked_calls(&self) -> Vec<Suspect> {
-        let mut all: Vec<Suspect> = self.services.iter().flat_map(Readings::marked_calls).collect();
+        let mut all = Vec::new();
+        for service in &self.services {
+            for ((callee, track), (_, reading)) in service.service.calls.iter().zip(&service.calls) {
+                for mark in &reading.marks {
+                    all.push(Suspect { callee: Some(callee.clone()), ..self.suspect(service, "", track, mark) });
+                }
+            }
+        }
+        all.retain(|suspect| suspect.verdict > Verdict::Unproven);
         all.sort_by(|a, b| a.symptom.cmp(&b.symptom).then(b.excess.total_cmp(&a.excess)));
         all.truncate(CALLS_MAX);
         all
@@ -262,81 +273,42 @@ impl Snapshot<'_> {
             ended_ms: caught_up.map(|point| start_ms(point + 1)),
             requests: published[from..=to].iter().sum::<f64>() as u64,
             excess: missing,
+            verdict: Verdict::Incident,
             draws: vec![bad, before(since_ms)],
             ..Suspect::default()
         })
     }
-}
 
-impl Readings<'_> {
-    /// Returns the number of symptoms that its requests or its calls have now, in large numbers.
-    pub(super) fn open_incidents(&self) -> u64 {
-        let mut all = [self.suspects(Symptom::Errors), self.suspects(Symptom::Delay), self.marked_calls()].concat();
-        all.retain(|suspect| suspect.ended_ms.is_none() && suspect.is_large());
-        BTreeSet::from_iter(all.iter().map(|suspect| suspect.symptom)).len() as u64
-    }
-
-    fn marked_calls(&self) -> Vec<Suspect> {
-        let mut found = Vec::new();
-        for ((callee, track), (_, reading)) in self.service.calls.iter().zip(&self.calls) {
-            let marked = reading.marks.iter().filter_map(|mark| self.suspect("", track, mark));
-            found.extend(marked.map(|suspect| Suspect { callee: Some(callee.clone()), ..suspect }));
-        }
-        found
-    }
-
-    /// Returns the requests whose traces show where a symptom of this service begins.
-    fn suspects(&self, symptom: Symptom) -> Vec<Suspect> {
-        if self.since_ms(symptom).is_none() {
-            return Vec::new();
-        }
+    /// Returns one suspect for each time in which a route of a service has had a symptom.
+    fn marked_requests(&self, service: &Readings<'_>, symptom: Symptom) -> Vec<Suspect> {
+        let of_track = |route: &str, track: &Track, reading: &Reading| {
+            let marks = reading.marks.iter().filter(|mark| mark.symptom == symptom);
+            let mut suspects: Vec<Suspect> = marks.map(|mark| self.suspect(service, route, track, mark)).collect();
+            suspects.sort_by(|a, b| b.excess.total_cmp(&a.excess));
+            suspects.truncate(MARKS_MAX);
+            suspects
+        };
 
         // Each route is slow above a duration of its own, and the usual failures of one may outnumber those of another.
-        let routes = self.routes.iter().filter(|(name, _)| *name != OTHER_ROUTE);
-        let of_route = |(name, reading): &(&str, Reading)| {
-            Some(self.suspects_of(symptom, name, self.service.routes.get(*name)?, reading)).filter(|it| !it.is_empty())
-        };
-        let mut routes: Vec<Vec<Suspect>> = routes.filter_map(of_route).collect();
-        if routes.is_empty() {
-            return self.suspects_of(symptom, "", &self.service.requests, &self.requests);
+        let mut routes: Vec<Vec<Suspect>> = Vec::new();
+        for (track, (name, reading)) in service.service.routes.values().zip(&service.routes) {
+            routes.extend(Some(of_track(name, track, reading)).filter(|it| !it.is_empty() && *name != OTHER_ROUTE));
         }
-
+        // All requests together can have the evidence that no single route has.
+        let of_all = of_track("", &service.service.requests, &service.requests);
+        if routes.iter().flatten().map(|it| it.verdict).max() < of_all.iter().map(|it| it.verdict).max() {
+            return of_all;
+        }
         routes.sort_by(|a, b| b[0].excess.total_cmp(&a[0].excess));
         routes.into_iter().take(ROUTES_MAX).flatten().collect()
     }
 
-    /// Returns one suspect for each time in which a track has had a symptom, the largest first.
-    fn suspects_of(&self, symptom: Symptom, route: &str, track: &Track, reading: &Reading) -> Vec<Suspect> {
-        let marks = reading.marks.iter().filter(|mark| mark.symptom == symptom);
-        let mut suspects: Vec<Suspect> = marks.filter_map(|mark| self.suspect(route, track, mark)).collect();
-        suspects.sort_by(|a, b| b.excess.total_cmp(&a.excess));
-        suspects.truncate(MARKS_MAX);
-        suspects
-    }
-
-    /// Returns `None` if the mark may be chance.
-    pub(super) fn suspect(&self, route: &str, track: &Track, mark: &Mark) -> Option<Suspect> {
-        let Mark { symptom, since_ms, until_ms, usual_share, .. } = *mark;
-        let slow_above_ms = mark.slow_above_ms.unwrap_or(f64::MAX);
-        let bad_in = |counts: &Counts| match symptom {
-            Symptom::Errors => counts.failures,
-            Symptom::Delay => counts.longer_than(slow_above_ms),
-        };
-
-        let clock = self.clock;
+    fn suspect(&self, service: &Readings<'_>, route: &str, track: &Track, mark: &Mark) -> Suspect {
+        let Mark { symptom, since_ms, until_ms, slow_above_ms, .. } = *mark;
+        let clock = service.clock;
         let from_ms = since_ms.max(clock.covered_from_ms());
-        let numbers = clock.periods.number(from_ms)..=clock.periods.number(until_ms.saturating_sub(1));
-        let periods: Vec<(u64, u64)> =
-            numbers.clone().filter_map(|number| Some((number, bad_in(track.counts(number)?)))).collect();
-        let requests: u64 = periods.iter().map(|(_, bad)| bad).sum();
-        let all: u64 = numbers.filter_map(|number| track.counts(number)).map(|counts| counts.records).sum();
-        let expected = match symptom {
-            Symptom::Errors => usual_share * requests as f64,
-            Symptom::Delay => (2.0 * USUAL_SLOW_SHARE * all as f64).min(SLOW_BY_CHANCE_MAX),
-        };
-        if requests < FAILURES_MIN || requests as f64 - expected < DEVIATIONS_MIN * (expected + 1.0).sqrt() {
-            return None;
-        }
+        let bad_in = |number| Some((number, track.counts(number)?.bad(slow_above_ms)));
+        let periods: Vec<(u64, u64)> = clock.covered(since_ms..until_ms).filter_map(bad_in).collect();
 
         // The latest traces may lack spans.
         let settled_ms =
@@ -349,10 +321,9 @@ impl Readings<'_> {
         draws
             .extend([before(since_ms), Draw { count: NORMAL_REQUESTS * 2 / 3, is_bad: false, is_substitute, ..whole }]);
 
-        let usual = if symptom == Symptom::Errors { expected } else { USUAL_SLOW_SHARE * all as f64 };
         let seconds = until_ms.saturating_sub(from_ms).max(1000) as f64 / 1e3;
-        Some(Suspect {
-            service: self.name.to_owned(),
+        Suspect {
+            service: service.name.to_owned(),
             route: route.to_owned(),
             queue: None,
             callee: None,
@@ -361,16 +332,17 @@ impl Readings<'_> {
             since_ms,
             until_ms,
             ended_ms: mark.ended_ms(clock),
-            slow_above_ms,
-            requests,
-            excess: mark.extra,
-            bad_per_s: requests as f64 / seconds,
-            usual_per_s: usual / seconds,
+            slow_above_ms: slow_above_ms.unwrap_or(f64::MAX),
+            verdict: self.verdict(service.name, mark),
+            requests: mark.bad,
+            excess: mark.extra(),
+            bad_per_s: mark.bad as f64 / seconds,
+            usual_per_s: mark.usual_share * mark.records as f64 / seconds,
             range: clock.covered_from_ms()..clock.now_ms,
             period_ms: clock.periods.length_ms,
             gaps: Vec::new(),
             draws,
-        })
+        }
     }
 }
 

@@ -1,10 +1,10 @@
 //! The last periods of one stream of records, such as the requests of a route, together with their baselines.
 //!
-//! A record counts in the period of its own time. A period before the last two, or before a time range, is settled,
-//! which adds it to the baselines. A record that arrives for a settled period changes only the curves.
+//! A record counts in the period of its own time. A period is settled when no curve shows it any more, which adds it to
+//! the baselines. The later ones pass through a copy of the baselines for each reading, so their marks are the same for
+//! one node as for the sum of several, and include a backlog.
 
-use super::baseline::{FailureBaseline, LatencyBaseline};
-use super::marks::{Baselines, Mark, Run};
+use super::baseline::{Baseline, Mark};
 use super::periods::{BASELINE_PERIODS, Clock, MINUTE_MS, POINTS, Periods};
 use crate::counts::Counts;
 use api::{Curves, Figures, ServiceChange, Symptom};
@@ -23,10 +23,6 @@ const DELAY_WEIGHT: f64 = 0.02;
 const LOST_BELOW: f64 = 0.25;
 const LOST_RATE_MIN: f64 = 0.5;
 const USUAL_PERIODS_MIN: usize = 3;
-/// The maximum number of runs of all nodes.
-const RUNS_MAX: usize = 64;
-/// A change that has lasted this long becomes usual.
-const INCIDENT_MINUTES_MAX: u64 = 24 * 60;
 
 /// One request, call or log line.
 #[derive(Clone, Copy, Default)]
@@ -53,8 +49,7 @@ pub(super) struct Track {
     periods: VecDeque<Period>,
     /// The periods before this one are settled.
     open_from: u64,
-    latency: LatencyBaseline,
-    failures: FailureBaseline,
+    baselines: Baselines,
     /// The times of the first and last failure in the current run of failures.
     failures_ms: Option<(u64, u64)>,
     /// The mean time that a record takes to become known. That much of the latest records is still missing.
@@ -62,9 +57,26 @@ pub(super) struct Track {
     /// When a backlog last arrived. The newer records that come with it say nothing about the usual delay either.
     #[serde(skip)]
     backlog_at_ms: u64,
-    /// The symptoms of the settled periods. Version 0.4.0 cannot read them, and never asks for them.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    runs: Vec<Run>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Baselines {
+    failures: Baseline,
+    durations: Baseline,
+}
+
+impl Baselines {
+    /// Returns the marks that have ended before the period.
+    fn add(&mut self, Period { number, counts }: &Period, periods: Periods, now_ms: u64) -> [Option<Mark>; 2] {
+        if counts.records == 0 {
+            return [None, None];
+        }
+        let time = periods.start_ms(*number)..periods.start_ms(number.saturating_add(1)).min(now_ms);
+        let errors = self.failures.add(Symptom::Errors, counts, time.clone(), true);
+        // Failures can be much faster than successes, which would then seem slow.
+        let may_learn = self.failures.open_mark(Symptom::Errors).is_none();
+        [errors, self.durations.add(Symptom::Delay, counts, time, may_learn)]
+    }
 }
 
 /// The state of a track in the periods that the figures cover.
@@ -119,23 +131,16 @@ impl Track {
 
     /// Adds another node's track. A period that either node has settled is settled.
     pub(super) fn merge(&mut self, other: Track) {
-        let open_records = |track: &Track| {
-            let open = track.periods.iter().filter(|period| period.number >= track.open_from);
-            open.fold(0, |sum: u64, period| sum.saturating_add(period.counts.records))
-        };
-        let records = open_records(self);
-        let other_records = open_records(&other);
+        let share = other.records() / (self.records() + other.records()).max(1.0);
         for period in other.periods.iter().rev().take((POINTS + BASELINE_PERIODS) as usize) {
             let counts = self.counts_mut(period.number);
             *counts = std::mem::take(counts).merge(&period.counts);
         }
-        let share = other_records as f64 / (records as f64 + other_records as f64).max(1.0);
         let mean = self.delay_ms.zip(other.delay_ms).map(|(own, theirs)| own + share * (theirs - own));
         self.delay_ms = mean.or(self.delay_ms).or(other.delay_ms);
         self.open_from = self.open_from.max(other.open_from);
-        self.latency.merge(records, other.latency, other_records);
-        self.failures.merge(&other.failures);
-        self.runs.extend(other.runs.iter().rev().take(RUNS_MAX.saturating_sub(self.runs.len())));
+        self.baselines.failures.merge(other.baselines.failures);
+        self.baselines.durations.merge(other.baselines.durations);
         self.failures_ms = match (self.failures_ms, other.failures_ms) {
             (Some(a), Some(b)) if a.0.max(b.0) <= a.1.min(b.1).saturating_add(MINUTE_MS) => {
                 Some((a.0.min(b.0), a.1.max(b.1)))
@@ -144,61 +149,27 @@ impl Track {
         };
     }
 
-    pub(super) fn forget_runs(&mut self) {
-        self.runs = Vec::new();
-    }
-
     /// Removes all counts, which are counted again after a restart, and keeps the baselines.
     pub(super) fn keep_baselines(&mut self) {
-        self.periods.clear();
         // A track without periods would expire.
-        self.periods.extend(self.open_from.checked_sub(1).map(|number| Period { number, counts: Counts::default() }));
+        let last = self.periods.back().map(|period| Period { number: period.number, counts: Counts::default() });
+        self.periods = last.into_iter().collect();
     }
 
-    /// Returns the first period that has records and is not settled.
-    pub(super) fn first_open(&self) -> Option<u64> {
-        self.periods.iter().map(|period| period.number).find(|number| *number >= self.open_from)
-    }
-
-    /// Settles a period if it is the first open one. [`LatencyBaseline::add`] explains `is_incident`.
-    pub(super) fn settle(&mut self, periods: Periods, number: u64, is_incident: bool) {
-        let open = self.periods.iter().find(|period| period.number >= self.open_from);
-        let Some(Period { counts, .. }) = open.filter(|period| period.number == number) else { return };
-        if self.latency.slower_since.is_some_and(|first| first + INCIDENT_MINUTES_MAX <= number) {
-            self.latency = LatencyBaseline::default();
-        }
-        if self.failures.more_since_ms.is_some_and(|ms| ms / MINUTE_MS + INCIDENT_MINUTES_MAX <= number) {
-            self.failures = FailureBaseline::default();
-        }
-        let are_requests = counts.p95_ms().is_some();
-        if are_requests {
-            self.latency.add(number, counts, is_incident);
-        }
-        self.failures.add(counts, are_requests);
-        self.open_from = number + 1;
-
-        for (symptom, since_ms) in self.baselines().since_ms(periods) {
-            if let Some(since_ms) = since_ms.filter(|_| periods.is_live()) {
-                self.runs.retain(|run| (run.symptom, run.since_ms) != (symptom, since_ms));
-                self.runs.push(Run { symptom, since_ms, until_ms: periods.start_ms(number + 1) });
+    /// Settles and removes the periods that no curve shows at `now_ms`, and returns whether any remain.
+    pub(super) fn settle(&mut self, periods: Periods, now_ms: u64) -> bool {
+        while let Some(period) = self.periods.pop_front_if(|period| period.number < periods.first_of_curves(now_ms)) {
+            if period.number >= self.open_from {
+                self.baselines.add(&period, periods, now_ms);
+                self.open_from = period.number + 1;
             }
         }
-    }
-
-    fn baselines(&self) -> Baselines<'_> {
-        Baselines { failures: &self.failures, latency: &self.latency }
-    }
-
-    /// Whether the last settled period was part of a slowdown.
-    pub(super) fn was_slower(&self) -> bool {
-        self.latency.slower_since.is_some()
-    }
-
-    /// Removes the periods before `first`, and returns whether any remain.
-    pub(super) fn keep_from(&mut self, first: u64) -> bool {
-        self.periods.retain(|period| period.number >= first);
-        self.runs.retain(|run| run.until_ms > first * MINUTE_MS);
         !self.is_empty()
+    }
+
+    /// Returns the number of the records in all periods that it has.
+    pub(super) fn records(&self) -> f64 {
+        self.periods.iter().map(|period| period.counts.records as f64).sum()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -214,20 +185,34 @@ impl Track {
         clock.known_after(self.delay_ms.unwrap_or(0.0))
     }
 
-    /// The periods before the open ones must have been settled.
-    pub(super) fn read(&self, clock: Clock) -> Reading {
-        let covered = self.periods.iter().filter(|period| period.number >= clock.first_covered());
-        let counts = covered.clone().fold(Counts::default(), |sum, period| sum.merge(&period.counts));
-        let periods: Vec<_> = covered.map(|period| (period.number, &period.counts)).collect();
-        let (marks, usual_p95_ms) = match clock.periods.minutes {
-            _ if !clock.periods.is_live() => self.baselines().of_range(&periods, clock),
-            Some(_) => (self.baselines().recent(&self.runs, &periods, clock), self.latency.usual_p95_ms()),
-            None => (self.baselines().current(&periods, clock), self.latency.usual_p95_ms()),
-        };
-        let marks: Vec<Mark> = marks.iter().flat_map(|it| it.without_calm_periods(&periods, clock.periods)).collect();
+    pub(super) fn sum(&self, numbers: Range<u64>) -> Counts {
+        let periods = self.periods.iter().filter(|period| numbers.contains(&period.number));
+        periods.fold(Counts::default(), |sum, period| sum.merge(&period.counts))
+    }
 
+    /// Returns the marks of the time that the figures cover, and the usual p95.
+    fn marks(&self, clock: Clock) -> (Vec<Mark>, Option<f64>) {
+        let mut baselines = self.baselines.clone();
+        let mut marks: Vec<Mark> = Vec::new();
+        for period in self.periods.iter().filter(|period| period.number >= self.open_from) {
+            marks.extend(baselines.add(period, clock.periods, clock.now_ms).into_iter().flatten());
+        }
+        marks.extend(baselines.failures.open_mark(Symptom::Errors));
+        marks.extend(baselines.durations.open_mark(Symptom::Delay));
+
+        for mark in &mut marks {
+            let counts = self.sum(clock.covered(mark.since_ms..mark.until_ms));
+            (mark.records, mark.bad, mark.mean_ms) = (counts.records, counts.bad(mark.slow_above_ms), counts.mean_ms());
+        }
+        marks.retain(|mark| mark.bad > 0);
+        (marks, baselines.durations.usual.p95_ms())
+    }
+
+    pub(super) fn read(&self, clock: Clock) -> Reading {
+        let counts = self.sum(clock.first_covered()..u64::MAX);
+        let (marks, usual_p95_ms) = self.marks(clock);
         let [failing, slowdown] = [Symptom::Errors, Symptom::Delay].map(|symptom| {
-            let rank = |mark: &&Mark| (mark.ended_ms(clock).is_none(), mark.extra as u64, mark.since_ms);
+            let rank = |mark: &&Mark| (mark.ended_ms(clock).is_none(), mark.extra() as u64, mark.since_ms);
             marks.iter().filter(|mark| mark.symptom == symptom).max_by_key(rank).copied()
         });
         let errors_since_ms = failing.map(|mark| mark.since_ms);
@@ -255,9 +240,9 @@ impl Track {
             errors_until_ms: failing.and_then(|mark| mark.ended_ms(clock)),
             slower_until_ms: slowdown.and_then(|mark| mark.ended_ms(clock)),
             slow_above_ms: slowdown.and_then(|mark| mark.slow_above_ms),
-            slow_share: slowdown.and_then(|mark| mark.slow_share),
+            slow_share: slowdown.map(|mark| mark.share()),
         };
-        let [extra_errors, extra_ms] = [failing, slowdown].map(|mark| mark.map_or(0.0, |mark| rate(mark.extra)));
+        let [extra_errors, extra_ms] = [failing, slowdown].map(|mark| mark.map_or(0.0, |mark| rate(mark.extra())));
         Reading { counts, figures, extra_errors, extra_ms, marks }
     }
 
@@ -287,11 +272,6 @@ impl Track {
     fn mean_rate(&self, clock: Clock, periods: Range<u64>) -> Option<f64> {
         let rates: Vec<f64> = periods.filter_map(|number| self.rate(clock, number, |counts| counts.records)).collect();
         (!rates.is_empty()).then(|| rates.iter().sum::<f64>() / rates.len() as f64)
-    }
-
-    /// Whether the last settled period had a symptom.
-    pub(super) fn was_marked(&self) -> bool {
-        self.was_slower() || self.failures.more_since_ms.is_some()
     }
 
     pub(super) fn first_period(&self) -> Option<u64> {

@@ -210,6 +210,17 @@ fn the_lines_of_a_service_name_its_pods_and_its_processes_on_this_host() {
 }
 
 #[test]
+fn hidden_traces_of_the_gateway_do_not_count_as_stored() {
+    let view = StoredView::new(1 << 20);
+    let mut own = TracesData::decode(&*spans(vec![span(1, 1, 0, 0, 10)])).unwrap();
+    own.resource_spans[0].resource.as_mut().unwrap().attributes =
+        attributes(&[("service.name", telemetry::OWN_SERVICE)]);
+    view.own_traces(&own.encode_to_vec(), 1, T0);
+    let total = |without_own| view.list_traces(&TraceQuery { without_own, ..TraceQuery::default() }).total;
+    assert_eq!([total(false), total(true)], [1, 0]);
+}
+
+#[test]
 fn own_spans_are_listed_only_in_the_range_that_has_all_other_spans() {
     let view = StoredView::new(2 * 256 * 64);
     view.own_traces(&spans(vec![span(201, 1, 0, 0, 10)]), 1, T0);

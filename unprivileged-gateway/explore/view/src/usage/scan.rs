@@ -275,7 +275,9 @@ impl<'a> Scan<'a> {
                 let Some(opened) = whole.open(frame) else { continue };
                 let meta = &opened.decoded.intake_meta;
                 let is_scrape = opened.decoded.kind == FrameKind::Series && meta.source.is_empty() && !meta.is_pushed();
-                if !is_scrape || *scraped_at.entry(meta.peer.clone()).or_insert(meta.received_at) == meta.received_at {
+                // The host and the gateway itself have no address, and two jobs may share one.
+                let target = || (meta.peer.clone(), store::job_of_scrape(&opened.decoded.raw).to_owned());
+                if !is_scrape || *scraped_at.entry(target()).or_insert(meta.received_at) == meta.received_at {
                     self.count(&whole, frame, None, &piece, Detail::Series, &mut flows);
                 }
             }

@@ -36,6 +36,9 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use verbs::{Cli, CliCommand};
 
+/// The commands of other collectors, and ours for the same task. Their spellings are too different for a suggestion.
+const OTHER_NAMES: [(&str, &str); 2] = [("validate", "gateway check"), ("status", "gateway top")];
+
 #[derive(Clone, Debug)]
 pub enum Invocation {
     Run {
@@ -161,6 +164,10 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocation, cla
     // `--help` names every variable, because the check of compatibility reads them there.
     if args.iter().any(|arg| arg == "-h") {
         command = help::without_rare_variables(command);
+    }
+    if let Some((typed, meant)) = OTHER_NAMES.iter().find(|(typed, _)| args.get(1).is_some_and(|verb| verb == typed)) {
+        let message = format!("unrecognized subcommand '{typed}'\n\n  tip: use '{meant}'");
+        return Err(command.error(clap::error::ErrorKind::InvalidSubcommand, message));
     }
     let matches = command.try_get_matches_from(args)?;
     let cli = Cli::from_arg_matches(&matches)?;

@@ -28,6 +28,13 @@ fn the_definition_is_valid_and_every_flag_has_an_environment_variable() {
 }
 
 #[test]
+fn the_commands_of_other_collectors_lead_to_ours() {
+    for (line, tip) in [("validate a.yaml", "use 'gateway check'"), ("status", "use 'gateway top'")] {
+        assert!(parsed(line).is_err_and(|error| error.use_stderr() && error.to_string().contains(tip)), "{line}");
+    }
+}
+
+#[test]
 fn run_is_the_default_command() {
     for line in ["", "run", "--http 127.0.0.1:0", "-c a.yaml -c b --set a.b=c --log-format json", "run -c a.yaml"] {
         assert!(matches!(parsed(line), Ok(Invocation::Run { .. })), "{line}");

@@ -84,6 +84,8 @@ pub struct Reloader {
     pub telemetry: Telemetry,
     pub systemd: Systemd,
     pub reloads: ReloadHandle,
+    /// The fingerprint of the active files, and the time at which a reload has applied them.
+    pub applied: (String, Option<jiff::Timestamp>),
 }
 
 impl Reloader {
@@ -163,7 +165,11 @@ impl Reloader {
             status.set_loaded(loaded);
             status.needs_restart = needs_restart.clone();
         });
-        let text = describe_change(loaded, &changed, &needs_restart);
+        let applied_earlier = self.applied.1.filter(|_| self.applied.0 == fingerprint(loaded));
+        if self.applied.0 != fingerprint(loaded) {
+            self.applied = (fingerprint(loaded), Some(jiff::Timestamp::now()));
+        }
+        let text = describe_change(loaded, &changed, &needs_restart, applied_earlier);
         for line in text.lines() {
             tracing::info!(asked_by = trigger, "configuration: {line}");
         }
@@ -190,10 +196,18 @@ async fn load(request: Request) -> Result<Loaded, ReloadError> {
 }
 
 /// Describes the result of a reload, one line per change.
-fn describe_change(loaded: &Loaded, changed: &[String], needs_restart: &[&str]) -> String {
-    let mut lines = vec![match changed {
-        [] => "loaded; no component changed".to_owned(),
-        parts => format!("loaded; changed: {}", parts.join(", ")),
+fn describe_change(
+    loaded: &Loaded,
+    changed: &[String],
+    needs_restart: &[&str],
+    applied_earlier: Option<jiff::Timestamp>,
+) -> String {
+    let mut lines = vec![match (changed, applied_earlier) {
+        ([], Some(time)) => {
+            format!("loaded; no component changed, because these files were already applied at {time:.0}")
+        }
+        ([], None) => "loaded; no component changed".to_owned(),
+        (parts, _) => format!("loaded; changed: {}", parts.join(", ")),
     }];
     if !needs_restart.is_empty() {
         lines.push(format!("needs a restart: {}", needs_restart.join(", ")));

@@ -228,6 +228,7 @@ fn a_later_layer_wins_and_every_value_has_its_origin() -> Test {
     assert_eq!(row("storage.retain.logs"), Some(("2h", "flag", "--set")));
     assert_eq!(row("storage.commit_window"), Some(("35ms", "default", "")));
     assert_eq!(row("node.name"), Some(("n1", "default", "host name")));
+    assert_eq!(row("receive.otlp").map(|(value, layer, _)| (value, layer)), Some(("{}", "file")));
     let (value, layer, place) = row("storage.max").ok_or("`storage.max` has no row")?;
     assert_eq!((value, layer, place.ends_with("0.yaml:6")), ("1GiB", "file", true), "{place}");
     Ok(())
@@ -406,9 +407,11 @@ fn no_secret_of_a_url_or_parameter_appears_in_an_excerpt() {
 }
 
 #[test]
-fn a_misplaced_duration_or_size_is_not_masked() {
+fn a_misplaced_duration_size_or_keyword_is_not_masked() {
     for (text, line) in [
         ("storage: { retain: 1h }", "storage: { retain: 1h }"),
+        ("process: [{ name: a, signal: [logs, spans], drop: true }]", "signal: [logs, spans]"),
+        ("send: { loki: { a: { url: 'http://a', line: [body, json] } } }", "[body, json]"),
         ("local_view: { retain: 8GiB }", "local_view: { retain: 8GiB }"),
         ("http: { auth: { bearer: 1h }, x: y }", "http: { auth: { bearer: (secret) }, x: (secret) }"),
     ] {

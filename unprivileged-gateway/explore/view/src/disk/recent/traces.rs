@@ -152,7 +152,7 @@ impl View {
         }
         TracesResponse {
             covers,
-            total: traces.len() as u64,
+            total: traces.iter().filter(|trace| !trace.is_hidden(query)).count() as u64,
             matched: rows.len() as u64,
             services: services.into_iter().collect(),
             traces: rows.iter().take(limit).map(|trace| trace.summary()).collect(),
@@ -329,9 +329,12 @@ impl Trace {
         self.service_duration.unwrap_or(self.end - self.start)
     }
 
+    fn is_hidden(&self, query: &TraceQuery) -> bool {
+        query.without_own && self.services.iter().all(|name| **name == *telemetry::OWN_SERVICE)
+    }
+
     fn matches(&self, query: &TraceQuery, search: &Search) -> bool {
-        let is_own = self.services.iter().all(|name| **name == *telemetry::OWN_SERVICE);
-        if is_own && query.without_own {
+        if self.is_hidden(query) {
             return false;
         }
 

@@ -4,7 +4,7 @@ use super::super::suspects::Suspect;
 use super::super::times::Times;
 use super::super::{Snapshot, map};
 use super::tree::{Tree, service_node};
-use super::{Examined, figures, lines, text};
+use super::{Examined, Found, figures, lines, text};
 use api::{Cause, IncidentLine, LineKind, NodeName, RouteName, Symptom};
 use expression::query::field_term;
 use std::cmp::Reverse;
@@ -39,9 +39,10 @@ pub(super) fn leading(group: &[&Examined<'_>]) -> Option<Suspect> {
     of_route.into_iter().cloned().reduce(Suspect::followed_by)
 }
 
-/// Returns an incident and its size for each time between the recoveries of the leading route. The periods of a long
+/// Returns an incident for each time between the recoveries of the leading route. The periods of a long
 /// range can be longer than a recovery, so that its figures have one mark where those of a short range have two.
-pub(super) fn parts(snapshot: &Snapshot<'_>, group: &[&Examined<'_>], leading: &Suspect) -> Vec<(Cause, f64)> {
+pub(super) fn parts(snapshot: &Snapshot<'_>, group: &[&Examined<'_>], leading: &Suspect) -> Vec<Found> {
+    let verdict = group.iter().map(|one| one.suspect.verdict).max().unwrap_or_default();
     let of_periods =
         Times { since_ms: leading.since_ms, ended_ms: leading.ended_ms, requests: None, pauses: leading.gaps.clone() };
     let exact = snapshot.times.iter().find(|(search, _)| search.suspect.key() == leading.key());
@@ -66,7 +67,7 @@ pub(super) fn parts(snapshot: &Snapshot<'_>, group: &[&Examined<'_>], leading: &
             until_ms: Some(time.end).filter(|end| *end < u64::MAX),
             requests: (scale * requests as f64).round() as u64,
             search: format!("{} {}", field_term("service", &leading.service), leading.search(true)),
-            ..of_traces(snapshot, largest, &bad_within(largest, &drawn_in), time.start)
+            ..of_traces(snapshot, largest, &group, &bad_within(largest, &drawn_in), time.start)
         };
         // Without exact times, a delay is known only to the period, which may begin before the deploy.
         if exact.is_none() && leading.symptom == Symptom::Delay && !leading.is_selected() && cause.version.is_some() {
@@ -74,7 +75,7 @@ pub(super) fn parts(snapshot: &Snapshot<'_>, group: &[&Examined<'_>], leading: &
             cause.since_ms = cause.since_ms.max(deploy.map(|line| line.value as u64));
         }
         add_affected(snapshot, &group, &mut cause);
-        found.push((cause, largest.suspect.excess));
+        found.push(Found { cause, size: largest.suspect.excess, verdict });
     }
     found
 }
@@ -83,10 +84,24 @@ fn bad_within<'a>(examined: &'a Examined<'_>, time: &Range<u64>) -> Vec<&'a Tree
     examined.bad.iter().filter(|tree| time.contains(&(tree.root.span.end / 1_000_000))).collect()
 }
 
-fn of_traces(snapshot: &Snapshot<'_>, examined: &Examined<'_>, bad: &[&Tree<'_>], since_ms: u64) -> Cause {
+fn of_traces(
+    snapshot: &Snapshot<'_>,
+    examined: &Examined<'_>,
+    group: &[&Examined<'_>],
+    bad: &[&Tree<'_>],
+    since_ms: u64,
+) -> Cause {
     let mut lines = lines::ranked(snapshot, examined, bad);
+    // The few calls that are still made show why the callee fails.
+    if let Some(callee) = group.iter().find(|other| examined.fails_on_calls_to(other))
+        && let Some((first, of_callee)) = lines.first().zip(callee.first_line.clone())
+    {
+        let share = first.share;
+        lines.retain(|line| (line.kind, &line.service) != (of_callee.kind, &of_callee.service));
+        lines.insert(lines.len().min(1), IncidentLine { share, ..of_callee });
+    }
     figures::add_events(snapshot, examined.suspect, since_ms, bad, &mut lines);
-    let example = lines.first().and_then(|line| line.example.clone());
+    let example = lines.iter().find_map(|line| line.example.clone());
     Cause {
         examined: bad.len() as u64,
         example: example.or(bad.first().map(|tree| tree.root.span.reference())).unwrap_or_default(),

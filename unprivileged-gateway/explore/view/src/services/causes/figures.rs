@@ -3,8 +3,8 @@
 //! Invariant: only the marks of a suspect's own time are read.
 
 use super::super::Snapshot;
-use super::super::baseline::{BEGINS_ABOVE, INCREASE_MS_MIN};
-use super::super::marks::Mark;
+use super::super::baseline::Mark;
+use super::super::chance::CHANGED_ABOVE;
 use super::super::service::Readings;
 use super::super::suspects::Suspect;
 use super::super::track::{Reading, Track};
@@ -29,16 +29,29 @@ fn calls<'a>(service: &'a Readings<'_>, callee: &NodeName) -> Option<(&'a Track,
 /// Whether the requests of a service, or its calls to a callee, fail more often than they would by chance.
 pub(super) fn fails_more(snapshot: &Snapshot<'_>, suspect: &Suspect, service: &str, callee: Option<&NodeName>) -> bool {
     let Some(service) = snapshot.service(service) else { return false };
-    let all = match callee {
-        Some(callee) => Vec::from_iter(calls(service, callee)),
-        None => {
-            let routes = service.service.routes.values().zip(service.routes.iter().map(|(_, reading)| reading));
-            routes.chain([(&service.service.requests, &service.requests)]).collect()
+    let is_failing = |mark: &Mark| mark.symptom == Symptom::Errors && suspect.overlaps(mark.since_ms, mark.until_ms);
+    match callee {
+        Some(callee) => calls(service, callee).is_some_and(|(_, reading)| reading.marks.iter().any(is_failing)),
+        None => service.marks_of_requests().any(is_failing),
+    }
+}
+
+/// Returns the line of a callee whose calls fail, and which the service has therefore nearly stopped calling. Its own
+/// requests then fail without a call, as they do behind a circuit breaker.
+pub(super) fn avoided_callee(snapshot: &Snapshot<'_>, suspect: &Suspect, service: &str) -> Option<IncidentLine> {
+    let readings = snapshot.service(service)?;
+    for (callee, track) in &readings.service.calls {
+        let Some(mark) = mark(calls(readings, callee)?.1, suspect, Symptom::Errors) else { continue };
+        let time = mark.since_ms..mark.until_ms;
+        let calls = track.rates_around(readings.clock, 0, time.clone());
+        let requests = readings.service.requests.rates_around(readings.clock, 0, time);
+        if let Some(((calls_before, calls), (requests_before, requests))) = calls.zip(requests)
+            && calls_before * requests > CHANGED_ABOVE * calls * requests_before
+        {
+            return marked_call(snapshot, suspect, Symptom::Errors, service, callee);
         }
-    };
-    all.into_iter().any(|(track, reading)| {
-        mark(reading, suspect, Symptom::Errors).is_some_and(|mark| service.suspect("", track, mark).is_some())
-    })
+    }
+    None
 }
 
 pub(super) fn has_called_before(snapshot: &Snapshot<'_>, suspect: &Suspect, service: &str, callee: &NodeName) -> bool {
@@ -58,25 +71,18 @@ pub(super) fn marked_call(
 ) -> Option<IncidentLine> {
     let service = snapshot.service(service)?;
     let mark = mark(calls(service, callee)?.1, suspect, symptom)?;
-    // A few stray delays can mark a fast call without making it noticeably slower.
-    if symptom == Symptom::Delay && mark.mean < mark.usual_mean.unwrap_or(0.0) + INCREASE_MS_MIN {
-        return None;
-    }
-
-    let mut line = IncidentLine {
-        kind: if symptom == Symptom::Errors { LineKind::FailedCalls } else { LineKind::CallTime },
-        service: service.name.to_owned(),
-        callee: Some(callee.clone()),
-        value: mark.mean,
-        normal: mark.usual_mean,
-        ..IncidentLine::default()
+    let (kind, value, normal) = match symptom {
+        Symptom::Errors => (LineKind::FailedCalls, mark.share(), mark.usual_share),
+        Symptom::Delay => (LineKind::CallTime, mark.mean_ms, mark.usual_mean_ms),
     };
+    let (service, callee) = (service.name.to_owned(), Some(callee.clone()));
+    let mut line = IncidentLine { kind, service, callee, value, normal: Some(normal), ..IncidentLine::default() };
     line.text = text::of_line(&line, Subject::default(), "");
     Some(line)
 }
 
-/// Adds the deploys and the grown rates of the services in the traces, and the failures of calls that are gone. Each
-/// follows the first line about its service or its caller, and has that line's share.
+/// Adds the deploys and the grown rates of the services in the traces. Each follows the first line about its service or
+/// its caller, and has that line's share.
 pub(super) fn add_events(
     snapshot: &Snapshot<'_>,
     suspect: &Suspect,
@@ -84,13 +90,6 @@ pub(super) fn add_events(
     bad: &[&Tree<'_>],
     lines: &mut Vec<IncidentLine>,
 ) {
-    if let Some(at) = lines.iter().position(|line| line.kind == LineKind::CallCount && Some(line.value) < line.normal)
-        && let Some(callee) = &lines[at].callee
-        && let Some(failed) = marked_call(snapshot, suspect, Symptom::Errors, &lines[at].service, callee)
-    {
-        insert_after(lines, Some(at), failed);
-    }
-
     let requests: Vec<_> = bad.iter().flat_map(|tree| tree.root.all()).collect();
     let mut names: BTreeSet<String> = requests.iter().map(|request| request.span.service.clone()).collect();
     names.extend(lines.iter().filter_map(|line| Some(line.callee.as_ref()?.name.clone())));
@@ -112,14 +111,10 @@ pub(super) fn add_events(
             let has_read_it = line.kind == LineKind::Failure && callers.contains(&*line.service);
             line.service == node.name || line.callee.as_ref() == Some(&node) || has_read_it
         });
-        insert_after(lines, after, event);
-    }
-}
-
-fn insert_after(lines: &mut Vec<IncidentLine>, after: Option<usize>, line: IncidentLine) {
-    match after {
-        Some(at) => lines.insert(at + 1, IncidentLine { share: lines[at].share, ..line }),
-        None => lines.push(line),
+        match after {
+            Some(at) => lines.insert(at + 1, IncidentLine { share: lines[at].share, ..event }),
+            None => lines.push(event),
+        }
     }
 }
 
@@ -148,7 +143,7 @@ fn grown_rate(service: &Readings<'_>, suspect: &Suspect) -> Option<IncidentLine>
         else {
             continue;
         };
-        if during >= BEGINS_ABOVE * before && during - before >= added_max {
+        if during >= CHANGED_ABOVE * before && during - before >= added_max {
             added_max = during - before;
             line = IncidentLine { route: route.clone(), value: during, normal: Some(before), ..line };
         }

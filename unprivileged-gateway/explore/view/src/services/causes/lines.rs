@@ -1,7 +1,7 @@
 //! Makes the ranked list of one suspect from its traces.
 
 use super::super::Snapshot;
-use super::super::baseline::BEGINS_ABOVE;
+use super::super::chance::CHANGED_ABOVE;
 use super::super::suspects::Suspect;
 use super::measure::{Measures, Subject};
 use super::shares::{Account, Comparison};
@@ -40,7 +40,9 @@ pub(super) fn ranked(snapshot: &Snapshot<'_>, examined: &Examined<'_>, bad: &[&T
         if total <= 0.0 || account.amount < SHARE_MIN * total {
             continue;
         }
-        let Some(mut line) = line_if_changed(snapshot, suspect, &comparison, *subject, account) else { continue };
+        let Some(mut line) = line_if_changed(snapshot, suspect, &comparison, *subject, account, bad.len()) else {
+            continue;
+        };
         line.share = (account.amount / total).min(1.0);
         line.traces = account.traces().len() as u64;
         line.example = Some(account.example.reference());
@@ -54,6 +56,12 @@ pub(super) fn ranked(snapshot: &Snapshot<'_>, examined: &Examined<'_>, bad: &[&T
         }
     }
     lines.sort_by(|a, b| b.share.total_cmp(&a.share));
+
+    if let Some(at) = lines.iter().position(|line| line.kind == LineKind::Failure && !suspect.is_selected())
+        && let Some(avoided) = figures::avoided_callee(snapshot, suspect, &lines[at].service)
+    {
+        lines.insert(at, IncidentLine { share: lines[at].share, traces: lines[at].traces, ..avoided });
+    }
     lines
 }
 
@@ -64,6 +72,7 @@ fn line_if_changed<'a>(
     comparison: &Comparison<'a>,
     subject: Subject<'a>,
     account: &Account<'_>,
+    examined: usize,
 ) -> Option<IncidentLine> {
     let value = comparison.bad.mean(subject)?;
     let normal = comparison.normal.mean(subject);
@@ -74,7 +83,7 @@ fn line_if_changed<'a>(
                 || suspect.is_selected()
                 || figures::fails_more(snapshot, suspect, subject.service, callee)
         }
-        (LineKind::Wait, _, Some(normal)) => value > BEGINS_ABOVE * normal + WAIT_MS_MIN,
+        (LineKind::Wait, _, Some(normal)) => value > CHANGED_ABOVE * normal + WAIT_MS_MIN,
         (LineKind::Wait, _, None) => value > WAIT_WITHOUT_NORMAL_MS_MIN,
         // The normal traces may lack a rare call by chance.
         (LineKind::CallCount, Some(callee), Some(0.0))
@@ -87,9 +96,9 @@ fn line_if_changed<'a>(
             return figures::marked_call(snapshot, suspect, Symptom::Delay, subject.service, callee);
         }
         (_, _, None) => false,
-        (LineKind::CallCount, _, Some(normal)) => value.max(normal) >= BEGINS_ABOVE * value.min(normal),
-        (LineKind::Concurrency, _, Some(normal)) => normal >= BEGINS_ABOVE * value,
-        (_, _, Some(normal)) => value >= BEGINS_ABOVE * normal,
+        (LineKind::CallCount, _, Some(normal)) => value.max(normal) >= CHANGED_ABOVE * value.min(normal),
+        (LineKind::Concurrency, _, Some(normal)) => normal >= CHANGED_ABOVE * value,
+        (_, _, Some(normal)) => value >= CHANGED_ABOVE * normal,
     };
     if !has_changed {
         return None;
@@ -106,6 +115,10 @@ fn line_if_changed<'a>(
         ..IncidentLine::default()
     };
     line.text = text::of_line(&line, subject, &account.example.exception_message);
+    if subject.kind == LineKind::Failure {
+        let kind = if suspect.symptom == Symptom::Errors { "failed" } else { "slow" };
+        line.text += &format!(", in {} of {examined} {kind} traces", account.traces().len());
+    }
     Some(line)
 }
 

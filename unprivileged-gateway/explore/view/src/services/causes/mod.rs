@@ -13,15 +13,16 @@ mod text;
 mod tree;
 
 use super::Snapshot;
+use super::entries::Verdict;
 use super::evidence::{Evidence, Outline, Requests, SETTLED_MS};
 use super::suspects::Suspect;
 use super::times::TimeSearch;
-use api::{Cause, IncidentLine, NodeKind, NodeName, Symptom};
+use api::{Cause, IncidentLine, LineKind, NodeKind, NodeName, Symptom};
 use std::cmp::Reverse;
 use tree::Tree;
 pub(super) use tree::service_node;
 
-/// A small suspect is an incident only if this many traces show its first line.
+/// A suspect that is not proven is listed only if this many traces show its first line.
 const TRACES_MIN: u64 = 3;
 
 /// The incidents. Those that go on come first, then those with failures, and then the largest.
@@ -31,6 +32,22 @@ pub(super) struct Incidents {
     /// The incidents in whose traces no difference was found.
     pub(super) unexplained: Vec<Cause>,
     pub(super) time_searches: Vec<TimeSearch>,
+}
+
+impl Incidents {
+    /// Removes the changes that no request at an entry has suffered from.
+    pub(super) fn at_entries(mut self) -> Incidents {
+        self.causes.retain(|cause| !cause.is_internal);
+        self.unexplained.retain(|cause| !cause.is_internal);
+        self
+    }
+}
+
+struct Found {
+    cause: Cause,
+    /// The failures, or the milliseconds, beyond the usual.
+    size: f64,
+    verdict: Verdict,
 }
 
 /// A suspect with its traces.
@@ -46,6 +63,12 @@ impl Examined<'_> {
         self.first_line.as_ref().map(describe::origin)
     }
 
+    /// Whether its traces end at failed calls to the other's service, whose own traces show more.
+    fn fails_on_calls_to(&self, other: &Examined<'_>) -> bool {
+        let is_of_calls = self.first_line.as_ref().is_some_and(|line| line.kind == LineKind::FailedCalls);
+        is_of_calls && self.origin() == Some(service_node(&other.suspect.service))
+    }
+
     fn is_at_once(&self, other: &Examined<'_>) -> bool {
         self.suspect.overlaps(other.suspect.since_ms, other.suspect.until_ms)
     }
@@ -59,26 +82,31 @@ impl Examined<'_> {
 pub(super) fn find(snapshot: &Snapshot<'_>, evidence: &Evidence) -> Incidents {
     let (mut found, time_searches) = of_requests(snapshot, evidence);
     for suspect in snapshot.marked_calls() {
-        if found.iter().any(|(known, _)| covers(known, &suspect)) || awaits_traces(evidence, &suspect) {
-            continue;
-        }
-        if let Some(cause) = describe::of_call(snapshot, &suspect) {
-            found.push((cause, suspect.excess));
+        if let Some(known) = found.iter_mut().find(|known| covers(&known.cause, &suspect)) {
+            known.verdict = known.verdict.max(suspect.verdict);
+        } else if !awaits_traces(evidence, &suspect)
+            && let Some(cause) = describe::of_call(snapshot, &suspect)
+        {
+            found.push(Found { cause, size: suspect.excess, verdict: suspect.verdict });
         }
     }
 
-    found.sort_by_key(|(cause, size)| (cause.until_ms.is_some(), cause.symptom, Reverse(*size as u64)));
-    let (causes, unexplained) = found.into_iter().map(|(cause, _)| cause).partition(describe::has_difference);
+    found.retain(|it| it.verdict > Verdict::Unproven);
+    found.sort_by_key(|it| {
+        (Reverse(it.verdict), it.cause.until_ms.is_some(), it.cause.symptom, Reverse(it.size as u64))
+    });
+    let all = found.into_iter().map(|it| Cause { is_internal: it.verdict == Verdict::Internal, ..it.cause });
+    let (causes, unexplained) = all.partition(describe::has_difference);
     Incidents { causes, unexplained, time_searches }
 }
 
 /// Returns how the spans that a user has selected differ from the normal ones.
 pub(super) fn of_selection(snapshot: &Snapshot<'_>, evidence: &Evidence) -> Vec<Cause> {
-    of_requests(snapshot, evidence).0.into_iter().map(|(cause, _)| cause).collect()
+    of_requests(snapshot, evidence).0.into_iter().map(|found| found.cause).collect()
 }
 
-/// Returns the incidents of the suspects with their sizes, and the searches for their exact times.
-fn of_requests(snapshot: &Snapshot<'_>, evidence: &Evidence) -> (Vec<(Cause, f64)>, Vec<TimeSearch>) {
+/// Returns the incidents of the suspects, and the searches for their exact times.
+fn of_requests(snapshot: &Snapshot<'_>, evidence: &Evidence) -> (Vec<Found>, Vec<TimeSearch>) {
     let mut all: Vec<Examined<'_>> = evidence
         .requests
         .iter()
@@ -104,14 +132,15 @@ fn of_requests(snapshot: &Snapshot<'_>, evidence: &Evidence) -> (Vec<(Cause, f64
             time_searches.push(TimeSearch { suspect: leading, services });
         }
     }
-    time_searches.sort_by_key(|search| Reverse(search.suspect.requests));
+    time_searches.sort_by_key(|search| Reverse((search.suspect.verdict, search.suspect.requests)));
     (found, time_searches)
 }
 
 /// Timeouts make requests slow and failed, and the traces may explain only one of the two.
 fn belongs_to(one: &Examined<'_>, other: &Examined<'_>) -> bool {
     let is_unexplained_part = one.first_line.is_none() && one.suspect.service == other.suspect.service;
-    one.is_at_once(other) && (one.origin() == other.origin() || is_unexplained_part)
+    let is_same = one.origin() == other.origin() || one.fails_on_calls_to(other) || other.fails_on_calls_to(one);
+    one.is_at_once(other) && (is_same || is_unexplained_part)
 }
 
 /// Whether an incident already shows a marked call.
@@ -128,7 +157,7 @@ fn covers(incident: &Cause, call: &Suspect) -> bool {
 fn awaits_traces(evidence: &Evidence, call: &Suspect) -> bool {
     evidence.requests.iter().any(|(suspect, requests)| {
         let is_of_caller = suspect.service == call.service && suspect.overlaps(call.since_ms, call.until_ms);
-        requests.are_pending && suspect.is_large() && is_of_caller
+        requests.are_pending && suspect.verdict > Verdict::Unproven && is_of_caller
     })
 }
 
@@ -145,7 +174,8 @@ fn examine<'a>(
     examined.first_line = lines::ranked(snapshot, &examined, &Vec::from_iter(&examined.bad)).into_iter().next();
 
     let is_shown = examined.first_line.as_ref().is_some_and(|line| line.traces >= TRACES_MIN);
-    let needs_no_line = if suspect.is_selected() { suspect.symptom == Symptom::Errors } else { suspect.is_large() };
+    let is_proven = suspect.queue.is_none() && suspect.verdict > Verdict::Unproven;
+    let needs_no_line = if suspect.is_selected() { suspect.symptom == Symptom::Errors } else { is_proven };
     (is_shown || needs_no_line).then_some(examined)
 }
 

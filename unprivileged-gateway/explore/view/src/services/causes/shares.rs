@@ -4,7 +4,7 @@
 //! less their normal time. A missing call and a failed call of a slow request get the amount of their request too, so
 //! the shares can add up to more than the whole.
 
-use super::super::baseline::BEGINS_ABOVE;
+use super::super::chance::CHANGED_ABOVE;
 use super::super::evidence::Outline;
 use super::measure::{Measures, Subject, call_counts};
 use super::tree::{Call, Request, Tree};
@@ -160,7 +160,7 @@ impl<'a> Comparison<'a> {
             let calls = Subject::of_call(LineKind::CallCount, request, call);
             let mut call_weight = weight * critical_ms / call.ms();
             // If the calls are slower too, that is taken for a result of their number.
-            if counts[&calls] > BEGINS_ABOVE * self.normal.highest(calls)
+            if counts[&calls] > CHANGED_ABOVE * self.normal.highest(calls)
                 && let Some(normal) = self.normal.mean(calls)
             {
                 let normal_part = normal / counts[&calls];

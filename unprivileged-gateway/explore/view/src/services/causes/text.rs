@@ -63,9 +63,8 @@ pub(super) fn of_line(line: &IncidentLine, subject: Subject<'_>, message: &str) 
     let callee = line.callee.as_ref().map(described).unwrap_or_default();
     let statement = if subject.statement.is_empty() { String::new() } else { format!(" with `{}`", subject.statement) };
     let exception = match (subject.exception, message) {
-        ("", _) => String::new(),
-        (name, "") => format!(" ({name})"),
-        (name, message) => format!(" ({name}: {message})"),
+        (name, "") | (name @ "", _) => name.to_owned(),
+        (name, message) => format!("{name}: {message}"),
     };
     let unit = match line.kind {
         LineKind::Failure | LineKind::FailedCalls => percent,
@@ -76,9 +75,12 @@ pub(super) fn of_line(line: &IncidentLine, subject: Subject<'_>, message: &str) 
     let normal = line.normal.map(|normal| format!(", normally {}", unit(normal))).unwrap_or_default();
 
     match line.kind {
-        LineKind::Failure => format!("{request} fails in {value} of its requests in these traces{exception}"),
+        // The traces were chosen because they are bad, so the share of the failures in them says nothing.
+        LineKind::Failure if exception.is_empty() => format!("{request} fails"),
+        LineKind::Failure => format!("{request}: {exception}"),
         LineKind::FailedCalls => {
             let outcome = subject.status.map_or("fail".to_owned(), |status| format!("get the status {status}"));
+            let exception = if exception.is_empty() { exception } else { format!(" ({exception})") };
             format!("{value} of the calls from {request} to {callee}{statement} {outcome}{normal}{exception}")
         }
         LineKind::OwnTime => format!("{request} spends {value} outside its calls{normal}"),

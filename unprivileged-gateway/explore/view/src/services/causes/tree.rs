@@ -84,14 +84,16 @@ impl<'a> Request<'a> {
         (self.span.ms() - self.critical_calls().iter().map(|(_, ms)| ms).sum::<f64>()).max(0.0)
     }
 
-    /// Returns the highest number of calls that are under way at once.
+    /// Returns the highest number of calls that are under way in the middle of one. Times are rounded, so the ends of
+    /// successive calls may overlap.
     pub(super) fn concurrency(&self) -> f64 {
         let mut starts: Vec<u64> = self.calls.iter().map(|call| call.start).collect();
         starts.sort_unstable();
         let mut highest = 1;
-        for (earlier, start) in starts.into_iter().enumerate() {
-            let ended = self.calls.partition_point(|call| call.end <= start);
-            highest = highest.max((earlier + 1).saturating_sub(ended));
+        for call in self.calls.iter().filter(|call| call.start < call.end) {
+            let middle = call.start.midpoint(call.end);
+            let ended = self.calls.partition_point(|call| call.end <= middle);
+            highest = highest.max(starts.partition_point(|start| *start <= middle).saturating_sub(ended));
         }
         highest as f64
     }

@@ -217,7 +217,9 @@ fn check_in(mut world: World, requests: &[Step], expected: &[&str]) {
         world.play(minute * 60..(minute + 1) * 60, requests);
         let causes = world.causes((minute + 1) * MINUTE_MS - 1);
         let texts: Vec<String> = causes.iter().map(summary).collect();
-        assert_eq!(texts, if minute < ONSET { &[] } else { expected }, "minute {minute}");
+        // A small share of bad requests may be a burst, until it has lasted for some minutes.
+        let is_early = (ONSET..ONSET + 2).contains(&minute) && texts.iter().all(|text| expected.contains(&&**text));
+        assert!(is_early || texts == if minute < ONSET { &[] } else { expected }, "minute {minute}: {texts:?}");
         assert!(causes.iter().all(|cause| cause.since_ms.map(|ms| ms / MINUTE_MS) == Some(ONSET)), "minute {minute}");
     }
 }
@@ -276,12 +278,98 @@ fn more_traffic_is_listed() {
     assert_eq!(lines(&catalog[..1], &catalog)[1], "GET / of catalog gets 4 requests a second, normally 1");
 }
 
+/// Returns the headlines that the list of services has, the services of the gauge, and the headlines on a page.
+fn listed(request: Step, page: &str) -> [Vec<String>; 3] {
+    let mut world = World::default();
+    world.play(0..480, &[request]);
+    let snapshot = world.services.snapshot(479_999);
+    let evidence = super::incidents::evidence(&snapshot, &world.spans);
+
+    let texts = |causes: Vec<api::Cause>| causes.into_iter().map(|cause| cause.text).collect::<Vec<_>>();
+    let list = snapshot.list(&evidence, |_| false);
+    assert_eq!(snapshot.map(&evidence, |_| false).causes.len(), list.causes.len());
+    let gauge = snapshot.open_incidents().into_iter().map(|(service, _)| service).collect();
+    let page = snapshot.page(page, "", &evidence, |_| false).unwrap();
+    assert!(page.causes.iter().all(|cause| cause.is_internal == list.causes.is_empty()));
+    [texts(list.causes), gauge, texts(page.causes)]
+}
+
 #[test]
-fn a_marked_call_is_an_incident_although_no_route_is_marked() {
-    let mut front = step("front", [step("db:cache", []).slow(60)]);
-    front.children.extend(vec![step("db:shop", []); 20]);
-    let front = [front];
-    assert_eq!(lines(&front, &front), ["a call from front to the database cache takes 70 ms, normally 10 ms"]);
+fn a_change_that_no_request_at_the_entry_feels_is_listed_only_on_its_page() {
+    let only_on_page = |text: &str| [vec![], vec![], vec![text.to_owned()]];
+    let ads = Step { is_optional: true, ..step("ads", []).failing(2) };
+    assert_eq!(listed(step("front", [ads]), "ads"), only_on_page("ads fails"));
+
+    let front = |extra_ms| {
+        let mut front = step("front", [step("db:cache", []).slow(extra_ms)]);
+        front.children.extend(vec![step("db:shop", []); 20]);
+        front
+    };
+    let text = "calls from front to the database cache are slower";
+    assert_eq!(listed(front(30), "front"), only_on_page(text));
+    assert_eq!(listed(front(120), "front"), [[text], ["front"], [text]]);
+}
+
+#[test]
+fn a_burst_of_some_seconds_is_no_incident_and_an_outage_is_one() {
+    let listed = |seconds| listed(step("front", [step("pay", []).failing_in(seconds)]), "pay");
+    assert_eq!(listed(445..453), [[""; 0]; 3]);
+    assert_eq!(listed(445..475)[0], ["front and pay fail"]);
+}
+
+#[test]
+fn a_steady_slow_tail_is_no_incident() {
+    for seed in 0..4 {
+        let (mut world, mut random) = (World::default(), fastrand::Rng::with_seed(seed));
+        for second in 300..1_200 {
+            let requests = [(); 4].map(|()| {
+                let callee = step(["a", "b", "c", "d", "e"][random.usize(..5)], []);
+                step("front", [callee.slow(if random.u8(..20) == 0 { 220 } else { 0 })])
+            });
+            world.play(second..second + 1, &requests);
+            if second % 60 == 30 {
+                let said = super::incidents::false_incident(&mut world.services, &world.spans, second * 1000 + 999);
+                assert_eq!(said, None, "seed {seed}, second {second}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_caller_that_fails_without_calling_is_part_of_the_incident_of_its_callee() {
+    let database = step("db:ledger", []);
+    for (billing, cause) in [
+        (step("billing", []).failing(1), "GET / of billing fails"),
+        (step("billing", [database.failing(1)]), "calls from GET / of billing to the database ledger fail"),
+        (step("down:billing", []).failing(1), "calls from orders to billing fail"),
+    ] {
+        let calling = [step("front", [step("orders", [billing])])];
+        let refusing = [step("front", [step("orders", []).failing(1)])];
+        let mut world = World::default();
+        for second in 0..480 {
+            world.play(second..second + 1, if second < 305 || second % 8 == 0 { &calling } else { &refusing });
+        }
+
+        let incidents = super::incidents::incidents(&mut world.services, &world.spans, 479_999, false);
+        let lines: Vec<_> = incidents.causes.iter().chain(&incidents.unexplained).map(|it| &it.differences).collect();
+        assert_eq!(lines.len(), 1, "{lines:?}");
+        assert_eq!(lines[0][0], "100 % of the calls from orders to billing fail, normally 0 %");
+        assert!(lines[0].iter().take(3).any(|line| line.contains(cause)), "{lines:?}");
+    }
+}
+
+#[test]
+fn calls_that_only_touch_each_other_are_not_parallel() {
+    let request = [step("web", [(); 8].map(|()| step("db:shop", []).slow(15)))];
+    let mut world = World::default();
+    world.play(0..300, &request);
+    // The rounded end of each call is after the start of the next.
+    for span in world.spans.iter_mut().filter(|span| span.callee.is_some()) {
+        span.end += 500;
+    }
+    world.play(300..420, &request);
+    let lines = world.causes(419_999).remove(0).differences;
+    assert_eq!(lines, ["a call from GET / of web to the database shop takes 25 ms, normally 10 ms"]);
 }
 
 #[test]
@@ -329,7 +417,7 @@ fn the_gauge_has_the_services_of_an_incident_until_it_ends() {
         [(0..300, vec![]), (300..450, vec![("front".into(), 1), ("pay".into(), 1)]), (450..630, vec![])]
     {
         world.play(seconds.clone(), &request);
-        assert_eq!(world.services.open_incidents(seconds.end * 1000), expected);
+        assert_eq!(world.services.snapshot(seconds.end * 1000).open_incidents(), expected);
     }
 }
 
@@ -391,14 +479,14 @@ fn an_outage_with_minutes_without_requests_is_one_incident() {
 
 #[test]
 fn a_short_fault_does_not_get_the_failures_of_a_long_one_before_it() {
-    let request = step("front", [step("pay", []).failing_in(360..405), step("stock", []).failing_in(405..414)]);
+    let request = step("front", [step("pay", []).failing_in(360..405), step("stock", []).failing_in(405..432)]);
     let mut world = World::default();
-    world.play(0..440, &[request.clone(), request.clone(), request]);
+    world.play(0..460, &[request.clone(), request.clone(), request]);
 
-    let causes = world.causes(440_000);
+    let causes = world.causes(460_000);
     let counts: Vec<_> = causes.iter().map(|cause| (&*cause.origin.name, cause.requests)).collect();
     assert_eq!(counts[0], ("pay", 135), "{counts:?}");
-    assert_eq!((&*causes[1].origin.name, causes[1].requests, causes.len()), ("stock", 27, 2), "{counts:?}");
+    assert_eq!((&*causes[1].origin.name, causes[1].requests, causes.len()), ("stock", 81, 2), "{counts:?}");
 }
 
 #[test]
@@ -484,12 +572,6 @@ fn a_service_with_more_errors_than_its_callee_explains_is_a_cause_too() {
     let billing = step("orders", [step("billing", []).failing(2)]);
     let own = step("orders", []).failing(1);
     check(&[billing, own], &["orders fails: Failure orders", "billing fails: Failure billing"]);
-}
-
-#[test]
-fn a_tolerated_failure_affects_nobody() {
-    let optional = Step { is_optional: true, ..step("ads", []).failing(2) };
-    check(&[step("front", [optional])], &["ads fails: Failure ads"]);
 }
 
 #[test]

@@ -107,5 +107,5 @@ fn the_sum_has_the_limits_of_one_node() {
 #[test]
 fn a_change_of_the_encoding_needs_a_new_version() {
     let encoded = ServiceCounts::of(&incident(1, |_, _| 0)[0], None).encode();
-    assert_eq!((crate::COUNTS_VERSION, xxhash_rust::xxh3::xxh3_64(&encoded)), ("2", 4_764_578_950_104_994_300));
+    assert_eq!((crate::COUNTS_VERSION, xxhash_rust::xxh3::xxh3_64(&encoded)), ("3", 7_807_019_178_451_935_507));
 }

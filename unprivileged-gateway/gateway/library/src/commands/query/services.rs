@@ -109,7 +109,9 @@ pub(super) fn print_incidents(causes: &[Cause], unexplained: &[Cause], out: &mut
     for cause in causes.iter().chain(unexplained) {
         let Cause { traces, examined, requests, .. } = *cause;
         let times = cause.since_ms.map(|ms| format!(", {}", during(ms, cause.until_ms, cause.wait_ms.is_none())));
-        writeln!(out, "\n{}{}", printable(&cause.text, 1000), times.unwrap_or_default())?;
+        let note =
+            if cause.is_internal { "; no incident, because no requests at the system's entry suffer" } else { "" };
+        writeln!(out, "\n{}{}{note}", printable(&cause.text, 1000), times.unwrap_or_default())?;
         // An older gateway sends only the texts.
         for (at, text) in cause.differences.iter().enumerate() {
             let measured = cause.lines.get(at).filter(|line| ![LineKind::Deploy, LineKind::Rate].contains(&line.kind));

@@ -2,9 +2,10 @@
 //!
 //! A run plays seven normal minutes and then three with one or two faults. It is *right* if each fault is among the
 //! first three lines of one of the first incidents, *silent* if there are too few incidents with lines, and otherwise
-//! *wrong*. A healthy run is right if it has no incident at all.
+//! *wrong*. A healthy run is right if it has no incident at all. [`healthy`] has the longer runs without a fault.
 
 mod faults;
+mod healthy;
 mod player;
 mod recomputed;
 mod recordings;
@@ -18,6 +19,7 @@ use super::*;
 use api::{IncidentLine, LineKind, Symptom};
 use fastrand::Rng;
 use faults::{Fault, KINDS, Kind};
+pub(super) use healthy::false_incident;
 use player::{Player, START_MS};
 use system::System;
 
@@ -53,7 +55,7 @@ pub(super) fn incidents(services: &mut Services, spans: &[Outline], now_ms: u64,
     causes::find(&snapshot, &evidence)
 }
 
-fn evidence(snapshot: &Snapshot<'_>, spans: &[Outline]) -> Evidence {
+pub(super) fn evidence(snapshot: &Snapshot<'_>, spans: &[Outline]) -> Evidence {
     let mut evidence = Evidence::default();
     for suspect in snapshot.suspects() {
         let found: Vec<_> = suspect.draws.iter().map(|draw| drawn(spans, &suspect, draw)).collect();
@@ -117,13 +119,17 @@ fn planted(rng: &mut Rng, kinds: &[Kind]) -> (System, Vec<Fault>) {
     }
 }
 
-fn run(seed: u64, kinds: &[Kind]) -> Score {
+fn run(seed: u64, kinds: &[Kind], is_uneven: bool) -> Score {
     let mut rng = Rng::with_seed(seed);
-    let (system, faults) = planted(&mut rng, kinds);
+    let (mut system, faults) = planted(&mut rng, kinds);
+    if is_uneven {
+        system.make_uneven(&mut rng);
+    }
     let onset_ms = START_MS + 7 * MINUTE_MS + rng.u64(..MINUTE_MS);
     let now_ms = onset_ms + 3 * MINUTE_MS;
     let mut player = Player::play(&system, &faults, onset_ms, now_ms, rng);
-    let Incidents { causes, unexplained, .. } = incidents(&mut player.services, &player.stored, now_ms, false);
+    let Incidents { causes, unexplained, .. } =
+        incidents(&mut player.services, &player.stored, now_ms, false).at_entries();
 
     let listed = || causes.iter().take(faults.len()).flat_map(|cause| cause.lines.iter().take(3));
     let is_found = |fault: &Fault| match &fault.origin {
@@ -145,8 +151,24 @@ fn run(seed: u64, kinds: &[Kind]) -> Score {
     Score { right: is_right.into(), silent: (!is_right && !is_wrong).into(), wrong: is_wrong.into() }
 }
 
+fn in_parallel<T: Send>(seeds: Range<u64>, run: impl Fn(u64) -> T + Sync) -> Vec<T> {
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    let part = &|first| seeds.clone().skip(first).step_by(threads).map(&run).collect::<Vec<_>>();
+    std::thread::scope(|scope| {
+        let parts: Vec<_> = (0..threads).map(|first| scope.spawn(move || part(first))).collect();
+        parts.into_iter().flat_map(|part| part.join().unwrap()).collect()
+    })
+}
+
+/// Returns the seeds of `BULKHEAD_SEEDS`, or else the usual ones.
+fn seeds_or(usual: Range<u64>) -> Range<u64> {
+    let Ok(seeds) = std::env::var("BULKHEAD_SEEDS") else { return usual };
+    let (from, to) = seeds.split_once("..").expect("BULKHEAD_SEEDS should be FROM..TO");
+    from.parse().unwrap()..to.parse().unwrap()
+}
+
 /// Of every six seeds, one is healthy and one has two faults.
-fn scores(seeds: Range<u64>, kinds: &[Kind]) -> BTreeMap<&'static str, Score> {
+fn scores(seeds: Range<u64>, kinds: &[Kind], is_uneven: bool) -> BTreeMap<&'static str, Score> {
     let scored = |seed: u64| {
         let mut rng = Rng::with_seed(!seed);
         let chosen = [(); 2].map(|()| kinds[rng.usize(..kinds.len())]);
@@ -155,18 +177,11 @@ fn scores(seeds: Range<u64>, kinds: &[Kind]) -> BTreeMap<&'static str, Score> {
             1 => (TWO_FAULTS, 2),
             _ => (chosen[0].0, 1),
         };
-        (name, run(seed, &chosen[..count]))
+        (name, run(seed, &chosen[..count], is_uneven))
     };
 
-    let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    let part = &|first| seeds.clone().skip(first).step_by(threads).map(scored).collect::<Vec<_>>();
-    let runs: Vec<_> = std::thread::scope(|scope| {
-        let parts: Vec<_> = (0..threads).map(|first| scope.spawn(move || part(first))).collect();
-        parts.into_iter().flat_map(|part| part.join().unwrap()).collect()
-    });
-
     let mut scores: BTreeMap<&str, Score> = BTreeMap::new();
-    for (name, score) in runs {
+    for (name, score) in in_parallel(seeds, scored) {
         let sum = scores.entry(name).or_default();
         *sum = sum.plus(score);
     }
@@ -194,21 +209,27 @@ fn assert_good((healthy, all): (Score, Score)) {
 #[test]
 #[ignore = "slow"]
 fn most_generated_incidents_are_among_the_first_lines() {
-    assert_good(report(scores(0..12, &KINDS)));
+    assert_good(report(scores(0..12, &KINDS, false)));
 }
 
 #[test]
 #[ignore = "takes minutes; run `make incidents`"]
 fn a_thousand_incidents() {
-    let seeds = std::env::var("BULKHEAD_SEEDS").unwrap_or_else(|_| "0..1200".into());
-    let (from, to) = seeds.split_once("..").expect("BULKHEAD_SEEDS should be FROM..TO");
-    assert_good(report(scores(from.parse().unwrap()..to.parse().unwrap(), &KINDS)));
+    assert_good(report(scores(seeds_or(0..1_200), &KINDS, false)));
 }
 
-/// docs/reference/services.md has the score of these further kinds.
+#[test]
+#[ignore = "takes a minute; run `make incidents`"]
+fn incidents_among_slow_tails_and_bursts() {
+    let (_, all) = report(scores(seeds_or(3_000..3_300), &KINDS, true));
+    assert!(all.right * 100 >= 80 * all.runs(), "{all:?}");
+}
+
+/// In two of these kinds calls never arrive, and the line that counts those calls is taken as right, although it does
+/// not show which side is at fault. docs/guides/services.md has the score of these further kinds.
 #[test]
 #[ignore = "takes a minute; run `make incidents`"]
 fn the_kinds_that_were_set_aside() {
-    let (healthy, all) = report(scores(2_000..2_300, &set_aside::SET_ASIDE));
+    let (healthy, all) = report(scores(2_000..2_300, &set_aside::SET_ASIDE, false));
     assert!(healthy.wrong == 0 && 2 * all.right > all.runs() && 10 * all.wrong < all.runs(), "{all:?}");
 }

@@ -11,6 +11,8 @@ use fastrand::Rng;
 pub(super) const START_MS: u64 = 3_600_000;
 /// Earlier traces are counted and not stored, which saves time.
 const STORED_BEFORE_MS: f64 = 180_000.0;
+/// A busy system stores about this many traces a second, which saves memory.
+const STORED_PER_SECOND_MAX: f64 = 8.0;
 const RETRY_PAUSE_MS: f64 = 200.0;
 
 pub(super) fn service_name(index: usize) -> String {
@@ -54,6 +56,8 @@ pub(super) struct Player<'a> {
     onset_ms: f64,
     /// Nothing is counted or stored after this time.
     end_ms: f64,
+    /// The requests before this time have been played.
+    played_ms: u64,
     rng: Rng,
     pub(super) services: Services,
     pub(super) stored: Vec<Outline>,
@@ -66,26 +70,39 @@ pub(super) struct Player<'a> {
 impl<'a> Player<'a> {
     /// Plays from [`START_MS`] to `end_ms`.
     pub(super) fn play(system: &'a System, faults: &'a [Fault], onset_ms: u64, end_ms: u64, rng: Rng) -> Player<'a> {
-        let mut player = Player {
+        let mut player = Player::new(system, faults, onset_ms, end_ms, rng);
+        player.play_until(end_ms);
+        player
+    }
+
+    pub(super) fn new(system: &'a System, faults: &'a [Fault], onset_ms: u64, end_ms: u64, rng: Rng) -> Player<'a> {
+        Player {
             system,
             faults,
             onset_ms: onset_ms as f64,
             end_ms: end_ms as f64,
+            played_ms: START_MS,
             rng,
             services: Services::default(),
             stored: Vec::new(),
             spans: Vec::new(),
             trace_id: String::new(),
             last_id: 0,
-        };
-        for tick_ms in (START_MS..end_ms).step_by(100) {
-            for (route, per_s) in system.rates.iter().enumerate() {
-                if player.is_true(per_s / 10.0) {
-                    player.trace(route, tick_ms as f64);
+        }
+    }
+
+    pub(super) fn play_until(&mut self, until_ms: u64) {
+        while self.played_ms < until_ms {
+            let at_ms = self.played_ms as f64;
+            let factor = self.system.traffic_bursts.size_at(at_ms).unwrap_or(1.0);
+            for (route, per_s) in self.system.rates.iter().enumerate() {
+                let expected = factor * per_s / 10.0;
+                for _ in 0..expected as u64 + u64::from(self.is_true(expected.fract())) {
+                    self.trace(route, at_ms);
                 }
             }
+            self.played_ms += 100;
         }
-        player
     }
 
     fn is_true(&mut self, probability: f64) -> bool {
@@ -108,6 +125,8 @@ impl<'a> Player<'a> {
             Sampling::Head => self.is_true(0.25),
             Sampling::Tail => is_remarkable || self.is_true(0.1),
         };
+        let stored_share = STORED_PER_SECOND_MAX / self.system.per_second();
+        let is_kept = is_kept && (stored_share >= 1.0 || self.is_true(stored_share));
         let is_kept = is_kept && at_ms + STORED_BEFORE_MS >= self.onset_ms;
         for span in std::mem::take(&mut self.spans) {
             if is_kept && !self.is_true(self.system.lost) {
@@ -183,7 +202,13 @@ impl<'a> Player<'a> {
         let stalled = self.rng.usize(..=steps.len());
 
         let spike = if self.is_true(service.spikes) { 8.0 } else { 1.0 };
-        let own_ms = spike * self.around(service.routes[route].ms, service.spread) + effect.extra_ms;
+        let mut own_ms = spike * self.around(service.routes[route].ms, service.spread) + effect.extra_ms;
+        own_ms += service.slow_bursts.size_at(start).unwrap_or(0.0);
+        if let Some((share, ms)) = service.tail
+            && self.is_true(share)
+        {
+            own_ms += self.around(ms, 0.1);
+        }
         let mut now = start + own_ms / 2.0 + if stalled == steps.len() { effect.stall_ms } else { 0.0 };
         let mut response = match status {
             Some(code) => Response::Status { code, is_expected: false },
@@ -207,7 +232,7 @@ impl<'a> Player<'a> {
                 result => result,
             };
         }
-        if effect.fails || self.is_true(service.errors) {
+        if effect.fails || self.is_true(service.failing_bursts.size_at(start).unwrap_or(service.errors)) {
             response = Response::Failed;
         }
 

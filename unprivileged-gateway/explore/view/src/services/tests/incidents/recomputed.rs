@@ -65,11 +65,10 @@ impl<'a> Spans<'a> {
                 Some(status) => f64::from(line.text.contains(&format!("status {status}"))),
                 None => f64::from(it.has_failed && !line.text.contains("status")),
             })),
-            LineKind::Concurrency => {
-                mean(requests.filter(|it| self.children(it).len() > 1).map(|it| {
-                    self.children(it).iter().map(|call| self.under_way(it, call.start)).max().unwrap() as f64
-                }))
-            }
+            LineKind::Concurrency => mean(requests.filter(|it| self.children(it).len() > 1).map(|it| {
+                let middles = self.children(it).into_iter().map(|call| call.start.midpoint(call.end));
+                middles.map(|middle| self.under_way(it, middle)).max().unwrap() as f64
+            })),
             LineKind::Wait => mean(requests.filter_map(|it| {
                 let producer = self.0.traces[&it.trace_id].iter().find(|other| other.id == it.parent)?;
                 Some(it.start.saturating_sub(producer.end) as f64 / 1e6)

@@ -2,7 +2,8 @@
 //!
 //! The data has no statuses, so only its faults of CPU and network are used. It has no span kinds either: a span whose
 //! parent is in another service is a request, and that parent is its call. Each fault has about one minute before it,
-//! so the healthy time is joined from the minutes before the nearest injections of its day.
+//! so the healthy time is joined from the minutes before the nearest injections of its day. A quarter-hour without a
+//! fault is joined in the same way, from those minutes and the fault-free recording of the day.
 
 use super::*;
 use std::collections::HashMap;
@@ -12,6 +13,8 @@ const SHOPS: [(&str, [&str; 2]); 2] =
     [("Online Boutique", ["2022-08-22", "2022-08-23"]), ("Train Ticket", ["2023-01-29", "2023-01-30"])];
 const FAULTS: [&str; 3] = ["cpu_contention", "cpu_consumed", "network_delay"];
 const HEALTHY_MINUTES: usize = 8;
+/// A minute is not healthy if the p90 of its requests is more than this multiple of the day's median.
+const STILL_FAULTY_ABOVE: u64 = 3;
 const MINUTE_NS: u64 = MINUTE_MS * 1_000_000;
 
 struct Injection {
@@ -83,8 +86,8 @@ fn minute(traces: &BTreeMap<(u64, String), Vec<Outline>>, from_ns: u64) -> Optio
     (last - first > MINUTE_NS / 3).then(|| (from_ns, found.flat_map(|(_, spans)| spans).collect()))
 }
 
-/// Puts the minutes one after the other, and counts their spans.
-fn replay(minutes: &[&(u64, Vec<&Outline>)]) -> (Services, Vec<Outline>) {
+/// Puts the minutes one after the other.
+fn joined(minutes: &[&(u64, Vec<&Outline>)]) -> Vec<Outline> {
     let mut spans = Vec::new();
     for (number, (from_ns, of_minute)) in (0..).zip(minutes) {
         let moved = |ns: u64| (ns + START_MS * 1_000_000 + number * MINUTE_NS).saturating_sub(*from_ns);
@@ -96,9 +99,11 @@ fn replay(minutes: &[&(u64, Vec<&Outline>)]) -> (Services, Vec<Outline>) {
     }
     spans.retain(|span| span.end < START_MS * 1_000_000 + minutes.len() as u64 * MINUTE_NS);
     spans.sort_by_cached_key(|span| span.end);
+    spans
+}
 
-    let mut services = Services::default();
-    for span in &spans {
+fn count(services: &mut Services, spans: &[Outline]) {
+    for span in spans {
         let seen =
             Observation { at_ms: span.end / 1_000_000, duration_ns: Some(span.duration()), ..Default::default() };
         if let Some(route) = &span.route {
@@ -108,7 +113,6 @@ fn replay(minutes: &[&(u64, Vec<&Outline>)]) -> (Services, Vec<Outline>) {
             services.add_call(&span.service, Direction::Outgoing, callee.clone(), seen);
         }
     }
-    (services, spans)
 }
 
 /// Ranks the callees by the factor by which the p90 of the calls to them has grown. It is told the time of the fault.
@@ -147,8 +151,11 @@ fn positions(directory: &Path, day: &str) -> Vec<[Option<usize>; 2]> {
         }
         healthy.sort_by_key(|(from_ns, _)| from_ns.abs_diff(*at_ns));
         let minutes: Vec<_> = healthy[..HEALTHY_MINUTES].iter().rev().chain(&faulty).collect();
-        let (mut services, spans) = replay(&minutes);
-        let causes = incidents(&mut services, &spans, START_MS + minutes.len() as u64 * MINUTE_MS - 1, false).causes;
+        let (mut services, spans) = (Services::default(), joined(&minutes));
+        count(&mut services, &spans);
+        let causes = incidents(&mut services, &spans, START_MS + minutes.len() as u64 * MINUTE_MS - 1, false)
+            .at_entries()
+            .causes;
 
         let ours = causes.iter().flat_map(|cause| &cause.lines).position(|line| is_about(line, service));
         let plain =
@@ -162,10 +169,61 @@ fn positions(directory: &Path, day: &str) -> Vec<[Option<usize>; 2]> {
     positions
 }
 
-fn score((shop, days): (&str, [&str; 2])) {
-    let Some(checkout) = std::env::var_os("RECORDINGS").map(PathBuf::from) else {
-        return println!("skipped: set RECORDINGS to the absolute path of a checkout of IntelligentDDS/Nezha");
+fn p90_of_roots(spans: &[&Outline]) -> u64 {
+    let mut durations: Vec<u64> = spans.iter().filter(|span| span.parent == 0).map(|span| span.duration()).collect();
+    durations.sort();
+    durations[durations.len() * 9 / 10]
+}
+
+/// Returns for each run of 15 healthy minutes of a day whether it has an incident. The runs overlap.
+fn false_incidents(checkout: &Path, day: &str) -> Vec<bool> {
+    let directory = checkout.join("rca_data").join(day);
+    let mut traces = traces(&directory.join("trace"));
+    let injections = injections(&directory.join(format!("{day}-fault_list.json")));
+    let mut starts: Vec<u64> = injections.iter().map(|it| it.at_ns - MINUTE_NS).collect();
+    let fault_free = self::traces(&checkout.join("construct_data").join(day).join("trace"));
+    starts.extend(fault_free.last_key_value().map(|((last_ns, _), _)| last_ns - MINUTE_NS));
+    starts.sort();
+    traces.extend(fault_free);
+    let mut healthy: Vec<_> = starts.into_iter().filter_map(|from_ns| minute(&traces, from_ns)).collect();
+
+    // The labels have no ends, and some faults still last in the minute before the next one.
+    let mut p90s: Vec<u64> = healthy.iter().map(|(_, spans)| p90_of_roots(spans)).collect();
+    p90s.sort();
+    healthy.retain(|(_, spans)| p90_of_roots(spans) <= STILL_FAULTY_ABOVE * p90s[p90s.len() / 2]);
+    println!("{day} has {} healthy minutes; {} more still have a fault", healthy.len(), p90s.len() - healthy.len());
+
+    let has_incident = |minutes: &[&(u64, Vec<&Outline>)]| {
+        let (mut services, spans) = (Services::default(), joined(minutes));
+        let mut counted = 0;
+        for minute in 1..=POINTS {
+            let now_ms = START_MS + minute * MINUTE_MS - 1;
+            let ended = spans.partition_point(|span| span.end / 1_000_000 <= now_ms);
+            count(&mut services, &spans[std::mem::replace(&mut counted, ended)..ended]);
+            if let Some(said) = healthy::false_incident(&mut services, &spans[..ended], now_ms) {
+                if std::env::var_os("BULKHEAD_VERBOSE").is_some() {
+                    println!("{day}, minute {minute}: {said}");
+                }
+                return true;
+            }
+        }
+        false
     };
+    // The first minutes follow the last ones again, so that each begins one run.
+    let repeated: Vec<_> = healthy.iter().cycle().take(healthy.len() + POINTS as usize - 1).collect();
+    repeated.windows(POINTS as usize).map(has_incident).collect()
+}
+
+fn checkout() -> Option<PathBuf> {
+    let checkout = std::env::var_os("RECORDINGS").map(PathBuf::from);
+    if checkout.is_none() {
+        println!("skipped: set RECORDINGS to the absolute path of a checkout of IntelligentDDS/Nezha");
+    }
+    checkout
+}
+
+fn score((shop, days): (&str, [&str; 2])) {
+    let Some(checkout) = checkout() else { return };
     let all = days.map(|day| positions(&checkout.join("rca_data").join(day), day)).concat();
     let within = |method: usize, lines| all.iter().filter(|it| it[method].is_some_and(|at| at < lines)).count();
     for (method, name) in ["the incidents", "the plain ranking"].into_iter().enumerate() {
@@ -189,4 +247,17 @@ fn online_boutique() {
 #[ignore = "needs the recordings; run `make incidents RECORDINGS=PATH`"]
 fn train_ticket() {
     score(SHOPS[1]);
+}
+
+#[test]
+#[ignore = "needs the recordings; run `make incidents RECORDINGS=PATH`"]
+fn few_recorded_quarter_hours_without_a_fault_have_an_incident() {
+    let Some(checkout) = checkout() else { return };
+    let mut all = Vec::new();
+    for (shop, days) in SHOPS {
+        let runs = days.map(|day| false_incidents(&checkout, day)).concat();
+        println!("{shop}: {} of {} have an incident", runs.iter().filter(|it| **it).count(), runs.len());
+        all.extend(runs);
+    }
+    assert!(all.iter().filter(|it| **it).count() * 100 <= 2 * all.len(), "more than 2 % have an incident");
 }

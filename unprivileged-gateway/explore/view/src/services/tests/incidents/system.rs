@@ -1,6 +1,11 @@
 //! Generates a random system of services with databases, queues and external APIs.
 
+use super::player::START_MS;
 use fastrand::Rng;
+use std::ops::Range;
+
+/// Bursts are planned for this long.
+const PLAYED_MS: f64 = 30.0 * 60e3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Target {
@@ -47,6 +52,38 @@ pub(super) struct Service {
     pub(super) spread: f64,
     /// Whether a rule drops the internal span between each request and its calls.
     pub(super) lacks_middleware: bool,
+    /// The share of the requests that take much longer than the others, and the median of their further time.
+    pub(super) tail: Option<(f64, f64)>,
+    /// The times in which requests take longer by the burst's size in milliseconds.
+    pub(super) slow_bursts: Bursts,
+    /// The times in which the share of the burst's size fails.
+    pub(super) failing_bursts: Bursts,
+}
+
+/// Short times at random, each with a size.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Bursts(Vec<(Range<f64>, f64)>);
+
+impl Bursts {
+    /// One in `one_in` results has bursts, which come every 3 to 30 minutes on average.
+    fn new(rng: &mut Rng, one_in: u8, seconds: (f64, f64), sizes: (f64, f64)) -> Bursts {
+        let mut bursts = Vec::new();
+        if rng.u8(..one_in) > 0 {
+            return Bursts(bursts);
+        }
+        let mean_pause_ms = between(rng, 3.0, 30.0) * 60e3;
+        let mut at_ms = START_MS as f64;
+        while at_ms < START_MS as f64 + PLAYED_MS {
+            at_ms -= mean_pause_ms * (1.0 - rng.f64()).ln();
+            let length_ms = 1e3 * between(rng, seconds.0, seconds.1);
+            bursts.push((at_ms..at_ms + length_ms, between(rng, sizes.0, sizes.1)));
+        }
+        Bursts(bursts)
+    }
+
+    pub(super) fn size_at(&self, at_ms: f64) -> Option<f64> {
+        self.0.iter().find(|(time, _)| time.contains(&at_ms)).map(|(_, size)| *size)
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -64,6 +101,8 @@ pub(super) struct System {
     pub(super) services: Vec<Service>,
     /// The requests per second to each route of the first service.
     pub(super) rates: Vec<f64>,
+    /// The times in which the rates are multiplied by the burst's size.
+    pub(super) traffic_bursts: Bursts,
     pub(super) sampling: Sampling,
     /// The share of the spans that are lost.
     pub(super) lost: f64,
@@ -111,6 +150,9 @@ fn service(rng: &mut Rng, has_skew: bool) -> Service {
         spikes: between(rng, 0.001, 0.006),
         spread: between(rng, 0.2, 0.6),
         lacks_middleware: rng.u8(..20) == 0,
+        tail: None,
+        slow_bursts: Bursts::default(),
+        failing_bursts: Bursts::default(),
     }
 }
 
@@ -144,10 +186,30 @@ impl System {
         }
         System {
             rates: services[0].routes.iter().map(|_| between(rng, 0.7, 2.5)).collect(),
+            traffic_bursts: Bursts::default(),
             services,
             sampling: [Sampling::None, Sampling::Head, Sampling::Tail][rng.usize(..3)],
             lost: if rng.u8(..3) == 0 { 0.01 } else { 0.0 },
         }
+    }
+
+    /// Adds what real systems have without a fault: slow tails, a steady share of failures, and bursts.
+    pub(super) fn make_uneven(&mut self, rng: &mut Rng) {
+        for service in &mut self.services {
+            if rng.bool() {
+                service.tail = Some((between(rng, 0.01, 0.1), between(rng, 100.0, 500.0)));
+            }
+            if rng.u8(..4) == 0 {
+                service.errors = between(rng, 0.005, 0.05);
+            }
+            service.slow_bursts = Bursts::new(rng, 3, (0.5, 8.0), (100.0, 2_000.0));
+            service.failing_bursts = Bursts::new(rng, 6, (0.5, 5.0), (0.3, 1.0));
+        }
+        self.traffic_bursts = Bursts::new(rng, 2, (2.0, 20.0), (2.0, 6.0));
+    }
+
+    pub(super) fn per_second(&self) -> f64 {
+        self.rates.iter().sum()
     }
 
     pub(super) fn edges(&self) -> Vec<Edge> {
