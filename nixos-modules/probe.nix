@@ -68,7 +68,7 @@ in
 
     settings = mkOption {
       example = { cpu.hz = 49; };
-      description = "The probe's configuration, as described in docs/reference/probe.md.";
+      description = "The probe's configuration, as described in docs/guides/collecting-profiles.md.";
       default = { };
       type = types.submodule {
         freeformType = format.type;
@@ -90,7 +90,7 @@ in
             default = true;
             example = false;
             description = ''
-              Whether to unwind stacks with .eh_frame tables (see docs/reference/probe.md about a patent). If false,
+              Whether to unwind stacks with .eh_frame tables (see docs/guides/collecting-profiles.md about a patent). If false,
               only frame pointers are used.
             '';
           };
@@ -112,7 +112,7 @@ in
             default = [ ];
             example = [ "/var/lib/docker/containers" ];
             description = ''
-              The directories of Docker's or Podman's containers, whose logs are read (docs/reference/log-sources.md).
+              The directories of Docker's or Podman's containers, whose logs are read (docs/guides/collecting-logs.md).
               Podman's is /var/lib/containers/storage/overlay-containers. NixOS lets both write to the journal
               by default, so set `virtualisation.docker.logDriver = "json-file"`, or Podman's `log_driver` to
               `k8s-file`.

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the chart's load test against a release in kubectl's current cluster, without changing the release.
-# See docs/guides/load-test.md. The exit code is that of the Job's first pod, which is 3 if records were lost.
+# See docs/guides/sizing.md#load-test. The exit code is that of the Job's first pod, which is 3 if records were lost.
 set -euo pipefail
 ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/lib.sh"

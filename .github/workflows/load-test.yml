@@ -1,4 +1,4 @@
-# docs/guides/load-test.md describes the test and its results.
+# docs/guides/sizing.md#load-test describes the test and its results.
 name: load-test
 on:
   workflow_dispatch:

@@ -60,7 +60,7 @@ images:
 send: {}
 
 # -- Labels and annotations of pods, namespaces and nodes that both workloads add to their records, in the form of
-# `kubernetes.metadata` (docs/reference/kubernetes.md). A list in a workload's own `config` replaces this one.
+# `kubernetes.metadata` (docs/guides/kubernetes.md). A list in a workload's own `config` replaces this one.
 # @schema { items: { $ref: "#/definitions/PodMetadata" } }
 metadata: []
 
@@ -309,7 +309,7 @@ collector:
   enabled: true
   # -- The configuration of the node agent's gateway. The chart adds `node`, `storage`, `probe`, `kubernetes.node` and
   # `http.auth`. Set `logs.pods.parse: auto` to join stack traces and read each line's time and level
-  # (docs/reference/log-records.md).
+  # (docs/guides/collecting-logs.md).
   # @schema { $ref: "#/definitions/Config" }
   config:
     http: { listen: "0.0.0.0:12345" }
@@ -379,10 +379,10 @@ collector:
     # -- Stack samples per second per CPU. 0 disables profiling.
     # @schema { minimum: 0, maximum: 1000 }
     hz: 97
-    # -- Unwind stacks with `.eh_frame` tables (see docs/reference/probe.md about a patent). If false, only frame
+    # -- Unwind stacks with `.eh_frame` tables (see docs/guides/collecting-profiles.md about a patent). If false, only frame
     # pointers are used.
     tables: true
-    # -- Resolve function names for Python, Java, JavaScript, PHP, Ruby and .NET (docs/reference/probe.md).
+    # -- Resolve function names for Python, Java, JavaScript, PHP, Ruby and .NET (docs/guides/collecting-profiles.md).
     languages: true
     # -- The size of the unwind table in MiB. It counts towards the probe's memory limit.
     # @schema { minimum: 1, maximum: 1024 }
@@ -395,7 +395,7 @@ collector:
     # @schema { additionalProperties: { $ref: "#/definitions/FileSet" } }
     files: {}
     # -- What to skip of pod logs: `exclude` (a list of patterns), `start_at` (`beginning` or `end`) and `max_age`
-    # (such as `7d`). See docs/reference/log-sources.md.
+    # (such as `7d`). See docs/guides/collecting-logs.md.
     # @schema { $ref: "#/definitions/PodFiles" }
     pods: {}
     # -- Directories of the node into which the links in `/var/log/pods` may point. They are mounted read-only. Nodes
@@ -532,7 +532,7 @@ dashboards:
 
 loadTest:
   # -- Create a Job that sends logs through the replicas to your real backends. Turn it off at the next upgrade, since a
-  # Job cannot be changed. The script of docs/guides/load-test.md runs it without this value.
+  # Job cannot be changed. The script of docs/guides/sizing.md#load-test runs it without this value.
   enabled: false
   # -- The log records per second in each step.
   # @schema { minItems: 1, items: { type: [ integer, string ], minimum: 1, pattern: "^[0-9]+([.][0-9]+)?[kKmM]?$" } }

@@ -185,11 +185,11 @@ tests:
           - exp_labels: { severity: warning, instance: a, job: gw, destination: loki/logs, url: "http://loki/push" }
             exp_annotations:
               summary: loki/logs (http://loki/push) refuses every request from a with HTTP 400. Run `gateway top` to see the response.
-              runbook: docs/runbook/DestinationRefusesEverything.md
+              runbook: docs/alerts.md#destinationrefuseseverything
           - exp_labels: { severity: warning, instance: a, job: gw, destination: otlp/t, url: "https://t" }
             exp_annotations:
               summary: otlp/t (https://t) refuses every request from a. Run `gateway top` to see the response.
-              runbook: docs/runbook/DestinationRefusesEverything.md
+              runbook: docs/alerts.md#destinationrefuseseverything
       - { alertname: DestinationRefusesEverything, eval_time: 3m, exp_alerts: [] }
 
   - name: EdgeSilent fires once for an edge that no member hears, until it returns or is removed
@@ -211,9 +211,9 @@ tests:
         eval_time: 17m
         exp_alerts:
           - exp_labels: { severity: warning, job: gw, edge: returns }
-            exp_annotations: { summary: The edge returns does not report to its core., runbook: docs/runbook/EdgeSilent.md }
+            exp_annotations: { summary: The edge returns does not report to its core., runbook: docs/alerts.md#edgesilent }
           - exp_labels: { severity: warning, job: gw, edge: removed }
-            exp_annotations: { summary: The edge removed does not report to its core., runbook: docs/runbook/EdgeSilent.md }
+            exp_annotations: { summary: The edge removed does not report to its core., runbook: docs/alerts.md#edgesilent }
       - { alertname: EdgeSilent, eval_time: 29m, exp_alerts: [] }
     promql_expr_test:
       - { expr: 'ALERTS{edge="short-outage", alertstate="firing"}', eval_time: 18m, exp_samples: [] }

@@ -41,22 +41,12 @@ def main() -> list[str]:
     )
     # An alert may occur twice, with different severities.
     alerts = set(re.findall(r"- alert: (\w+)", rules))
-    pages = {page.stem for page in (ROOT / "docs/runbook").glob("*.md")} - {"README"}
-    problems += [
-        f"{name} does not link to its runbook page"
-        for name in alerts
-        if f"runbook: docs/runbook/{name}.md" not in rules
-    ]
-    problems += [f"docs/runbook/{name}.md is missing" for name in alerts if name not in pages]
-    problems += [f"docs/runbook/{name}.md has no matching alert" for name in pages - alerts]
-    index = (ROOT / "docs/runbook/README.md").read_text()
-    problems += [f"docs/runbook/README.md lacks {name}" for name in alerts if f"({name}.md)" not in index]
-    for page in (ROOT / "docs/runbook").glob("*.md"):
-        problems += [
-            f"{page.name} links to the missing page {link}"
-            for link in re.findall(r"\]\((\w+)\.md\)", page.read_text())
-            if link not in pages | {"README"}
-        ]
+    sections = set(re.findall(r"^### (\w+)$", (ROOT / "docs/alerts.md").read_text(), re.M))
+    for name in alerts:
+        if f"runbook: docs/alerts.md#{name.lower()}\n" not in rules:
+            problems.append(f"{name} does not link to its section of docs/alerts.md")
+    problems += [f"docs/alerts.md has no section {name}" for name in alerts - sections]
+    problems += [f"the section {name} of docs/alerts.md has no matching alert" for name in sections - alerts]
     fired = re.search(r"value: (\d+)", TESTS.read_text())
     if not fired or int(fired[1]) != len(alerts):
         problems.append(f"{TESTS.name} expects {fired and fired[1]} alerts to fire, but there are {len(alerts)}")
@@ -72,7 +62,7 @@ def main() -> list[str]:
     if not documented():
         problems.append("no PromQL queries were found in docs/; check that the code blocks are marked as promql")
     print(
-        f"{len(alerts)} alerts, each with a runbook page; "
+        f"{len(alerts)} alerts, each with a section of the manual; "
         f"{len(boards.BOARDS)} dashboards with {panels} panels; {len(listed)} known metrics"
     )
     return problems

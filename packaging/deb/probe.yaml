@@ -2,7 +2,7 @@
 cpu:
   enabled: true
   hz: 97
-  # Unwind stacks with .eh_frame tables (see docs/reference/probe.md about a patent). If false, only frame pointers are
+  # Unwind stacks with .eh_frame tables (see docs/guides/collecting-profiles.md about a patent). If false, only frame pointers are
   # used.
   tables: true
 logs:

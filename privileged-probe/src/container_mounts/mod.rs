@@ -28,7 +28,7 @@ use thiserror::Error;
 pub const MOUNTS: &str = "/run/bulkhead-containers";
 /// Tells the operator how to give the probe access to a directory of containers.
 pub(crate) const REMEDY: &str = "as root, run `probe prepare --user USER --containers DIR` with the probe's user; see \
-    docs/reference/log-sources.md";
+    docs/guides/collecting-logs.md";
 /// The interval at which a missing directory is looked for.
 pub(crate) const RETRY_INTERVAL_MS: u16 = 1_000;
 

@@ -74,8 +74,9 @@ def page_tests(bin_dir: Path) -> dict[str, Test]:
         tests["tutorial"] = partial(follow, (DOCS / "guides/tutorial.md").read_text(), programs)
     else:
         print("SKIP tutorial: BULKHEAD_PROMETHEUS does not name a Prometheus")
-    tests["edges"] = partial(follow, (DOCS / "guides/edge.md").read_text(), [bin_dir])
-    tests["edges with an own CA"] = partial(follow, (DOCS / "reference/edges.md").read_text(), [bin_dir])
+    edges = sections((DOCS / "guides/edge.md").read_text())
+    tests["edges with an own CA"] = partial(follow, edges.pop("Using your own CA"), [bin_dir])
+    tests["edges"] = partial(follow, "".join(edges.values()), [bin_dir])
     for guide in (*(f"collecting-{signal}" for signal in SIGNALS), "changing-records", "backends"):
         tests[guide] = partial(follow, (DOCS / f"guides/{guide}.md").read_text(), [bin_dir])
     tests["a cluster on NixOS"] = partial(nixos_cluster.follow_guide, bin_dir)

@@ -118,7 +118,7 @@ def follow_steps(parts: dict[str, str], options: Json, machines: list[Shell]) ->
 
 
 def follow_guide(bin_dir: Path) -> None:
-    parts = sections((DOCS / "guides/nixos-cluster.md").read_text())
+    parts = sections(sections((DOCS / "guides/nix.md").read_text())["A cluster on NixOS"], level=3)
     _, (_, module) = BLOCK.findall(parts["2. Configure the machines"])
     options = gateway_options(module)
 

@@ -47,7 +47,7 @@ def steps(text: str) -> Iterator[Step]:
             raise Failed(f"this block is neither a named YAML file nor a console session:\n{body}")
 
 
-def sections(text: str) -> dict[str, str]:
-    """Returns the text below each second-level heading."""
-    parts = re.split(r"^## (.*)\n", text, flags=re.M)
+def sections(text: str, level: int = 2) -> dict[str, str]:
+    """Returns the text below each heading of a level."""
+    parts = re.split(rf"^#{{{level}}} (.*)\n", text, flags=re.M)
     return dict(zip(parts[1::2], parts[2::2]))

@@ -7,4 +7,4 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Far more requests or calls of {{ $labels.service_name }} than usual fail or are slow."
-          runbook: docs/runbook/ServiceIncident.md
+          runbook: docs/alerts.md#serviceincident

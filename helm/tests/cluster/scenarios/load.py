@@ -1,4 +1,4 @@
-"""The load test of docs/guides/load-test.md, at rates that a small machine allows."""
+"""The load test of docs/guides/sizing.md#load-test, at rates that a small machine allows."""
 
 import csv
 import json

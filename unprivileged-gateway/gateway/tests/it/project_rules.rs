@@ -267,6 +267,40 @@ fn anchor(heading: &str) -> String {
     words.chars().filter(|c| c.is_alphanumeric() || "-_".contains(*c)).collect()
 }
 
+/// An empty anchor stands for the whole file.
+fn has_heading(page: &Path, wanted: &str) -> bool {
+    if wanted.is_empty() {
+        return page.exists();
+    }
+    let text = std::fs::read_to_string(page).unwrap_or_default();
+    text.lines().any(|line| line.starts_with('#') && anchor(line) == wanted)
+}
+
+#[test]
+fn messages_alerts_and_comments_name_pages_that_exist() {
+    let mut files = Vec::new();
+    for extension in ["rs", "ts", "py", "sh", "nix", "yaml", "yml", "tpl", "txt", "toml"] {
+        sources(&root(), extension, &mut files);
+    }
+
+    let (mut links, mut broken) = (0, Vec::new());
+    for file in &files {
+        let text = String::from_utf8_lossy(&std::fs::read(file).expect("a source file")).into_owned();
+        for word in text.split(|c: char| !c.is_alphanumeric() && !"/._-#".contains(c)) {
+            let link = word.trim_end_matches('.');
+            let (page, heading) = link.split_once('#').unwrap_or((link, ""));
+            // The pages below `docs/design` belong to the .NET runtime.
+            if page.starts_with("docs/") && page.ends_with(".md") && !page.starts_with("docs/design/") {
+                links += 1;
+                if !has_heading(&root().join(page), heading) {
+                    broken.push(format!("{}: {link}", file.display()));
+                }
+            }
+        }
+    }
+    assert!(links > 100 && broken.is_empty(), "{links} links, of which these are broken: {broken:#?}");
+}
+
 #[test]
 fn links_of_the_manual_lead_to_a_file_and_a_heading() {
     let mut pages = Vec::new();
@@ -280,8 +314,7 @@ fn links_of_the_manual_lead_to_a_file_and_a_heading() {
         for link in links.filter(|link| !link.contains("://")) {
             let (file, heading) = link.split_once('#').unwrap_or((link, ""));
             let target = if file.is_empty() { page.clone() } else { page.with_file_name(file) };
-            let has_heading = |text: String| text.lines().any(|line| line.starts_with('#') && anchor(line) == heading);
-            if !(target.exists() && (heading.is_empty() || std::fs::read_to_string(target).is_ok_and(has_heading))) {
+            if !has_heading(&target, heading) {
                 broken.push(format!("{}: {link}", page.display()));
             }
         }

@@ -1,4 +1,4 @@
-//! Settings of the Kubernetes API and of discovery through it. `docs/reference/kubernetes.md` lists the permissions.
+//! Settings of the Kubernetes API and of discovery through it. `docs/guides/kubernetes.md` lists the permissions.
 
 use crate::Relabel;
 use crate::pod_metadata::{PodAttributes, PodMetadata};

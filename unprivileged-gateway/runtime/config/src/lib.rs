@@ -242,7 +242,7 @@ pub struct Node {
     #[schemars(with = "DurationText", extend("default" = "1s"))]
     pub max_delay: Duration,
     /// For how long after a boot logs and scrapes wait until the clock is set, from 10s to 1d. They then get their true
-    /// times (docs/reference/storage.md#a-wrong-clock). By default nothing waits, and no time is corrected.
+    /// times (docs/guides/storage.md#a-wrong-clock). By default nothing waits, and no time is corrected.
     #[serde(with = "unit::duration_if_set", skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<DurationText>")]
     pub wait_for_clock: Option<Duration>,

@@ -23,7 +23,7 @@ fn all_targets() -> Vec<MetadataTarget> {
 }
 
 /// The attributes that the gateway adds to the OTLP resources of a pod. A list replaces the default attributes of its
-/// signal, and an empty one adds none. docs/reference/kubernetes.md lists the names.
+/// signal, and an empty one adds none. docs/guides/kubernetes.md lists the names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct PodAttributes {

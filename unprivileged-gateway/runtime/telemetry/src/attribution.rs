@@ -4,7 +4,7 @@ use crate::exposition::Family;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// How a resource's pod was identified, or why it was not. `docs/reference/kubernetes.md` explains each result.
+/// How a resource's pod was identified, or why it was not. `docs/guides/kubernetes.md` explains each result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Attribution {
     ByAttributes,

@@ -51,7 +51,7 @@ fn remedy(status: StatusCode, settings: &Settings, text: &str) -> &'static str {
         // Kubernetes' components name the service account that they refuse.
         _ if text.contains("system:serviceaccount:") => {
             "grant the service account `get` on `nodes/metrics` for kubelets, and on the non-resource URL `/metrics` \
-             for other components (docs/reference/kubernetes.md)"
+             for other components (docs/guides/kubernetes.md)"
         }
         _ => "grant the job's identity permission to read this path",
     }

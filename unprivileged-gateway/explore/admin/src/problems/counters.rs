@@ -103,7 +103,7 @@ fn dropped(subject: &str, signal: Signal, rule: &str, records: u64) -> Option<(F
     }
     let remedy = match rule {
         store::AT_MOST | store::MAX_AGE => "Find out why the destination is behind, or raise that limit.",
-        _ => "The runbook of the alert DataDropped explains each rule.",
+        _ => "docs/alerts.md#datadropped explains each rule.",
     };
     let finding = Finding::new(Kind::RecordsDropped, subject, format!("{signal} were dropped by `{rule}`"), remedy);
     Some((finding.caused_by(format!("{subject} {signal} {rule}")), records))

@@ -33,7 +33,7 @@ fn the_manual_lists_every_format_of_text() {
     };
     let rows = logs::formats::FormatId::all().map(row);
     assert_current(
-        "reference/log-records.md",
+        "guides/collecting-logs.md",
         "formats",
         table(&["`format`", "written by", "example", "fields"], rows),
     );

@@ -18,7 +18,7 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
             let path = format!("kubernetes.attributes.{key}.{at}");
             if !known_attributes().any(|known| known == name) {
                 let help =
-                    "docs/reference/kubernetes.md lists the names; `kubernetes.metadata` adds labels and annotations";
+                    "docs/guides/kubernetes.md lists the names; `kubernetes.metadata` adds labels and annotations";
                 checker.error(&path, format!("the gateway cannot add the attribute `{name}`"), help);
             } else if metadata.iter().any(|entry| entry.name == *name && entry.to.contains(&target))
                 && name != APP_ATTRIBUTE
@@ -67,7 +67,7 @@ fn check_name(entry: &PodMetadata, earlier: &[PodMetadata], path: &str, checker:
         checker.error(path, format!("`{name}` is not a valid label or attribute name"), help);
     } else if reserved.any(|reserved| label(reserved) == as_label) {
         let message = format!("`{name}` is reserved, because it identifies a pod or a series");
-        checker.error(path, message, "choose another name; docs/reference/kubernetes.md lists what every record gets");
+        checker.error(path, message, "choose another name; docs/guides/kubernetes.md lists what every record gets");
     } else if let Some(other) = earlier.iter().find(collides) {
         let message = format!("`{name}` and the earlier entry `{}` both write the label `{as_label}`", other.name);
         checker.error(path, message, "list all sources in one entry, or give the entries different values of `to`");

@@ -24,7 +24,7 @@ table::destination_kinds! {
     pyroscope: Pyroscope(Pyroscope),
     /// Destinations that receive metrics through Prometheus remote write, by name.
     remote_write: RemoteWrite(RemoteWrite),
-    /// Listeners from which Prometheus scrapes the metrics, by name (docs/reference/otlp-and-prometheus.md).
+    /// Listeners from which Prometheus scrapes the metrics, by name (docs/guides/collecting-metrics.md).
     prometheus: Prometheus(Offer),
     /// Other gateways that receive records of any signal over QUIC, by name.
     edge: Edge(EdgeDestination),

@@ -191,7 +191,7 @@ fn the_manual_has_each_kind_with_its_alert() {
 
     for kind in Kind::ALL {
         let alert = match kind.alert() {
-            Alert::Own(name) => format!("| [{name}](../runbook/{name}.md) |"),
+            Alert::Own(name) => format!("| [{name}](../alerts.md#{}) |", name.to_lowercase()),
             Alert::General => "| general |".to_owned(),
             Alert::Never => "| none |".to_owned(),
         };

@@ -228,7 +228,7 @@ impl WatchStatus {
             }
             ListWatchError::Forbidden(why) => {
                 tracing::warn!(
-                    "{plural} cannot be watched: {why}; docs/reference/kubernetes.md lists the required permissions"
+                    "{plural} cannot be watched: {why}; docs/guides/kubernetes.md lists the required permissions"
                 );
             }
             ListWatchError::Invalid(why) | ListWatchError::Failed(why) => {

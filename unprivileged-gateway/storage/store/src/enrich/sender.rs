@@ -1,4 +1,4 @@
-//! Finds the pod that wrote a resource. `docs/reference/kubernetes.md` has the order of the rules.
+//! Finds the pod that wrote a resource. `docs/guides/kubernetes.md` has the order of the rules.
 //!
 //! An ambiguous resource gets no pod, because wrong names do more harm than missing ones. The connection's address may
 //! be that of a proxy, so it is used only if neither the request nor the resource names another origin.

@@ -174,7 +174,7 @@ fn select_containers(conversion: &mut Conversion, part: SourceSection<'_>, out: 
     }
     let what = "it needs cgroup v2, and has cAdvisor's series for CPU, memory, I/O, network and processes, whichever \
         were enabled; there are none for the usage of file systems, and none for slices";
-    conversion.changed(part, what, "compare your queries with docs/reference/scraping.md");
+    conversion.changed(part, what, "compare your queries with docs/guides/collecting-metrics.md");
     conversion.skip(part, &OF_CADVISOR.map(|key| (key, "is not needed")));
 }
 

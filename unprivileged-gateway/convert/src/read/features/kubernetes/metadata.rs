@@ -61,7 +61,7 @@ pub(super) fn add(conversion: &mut Conversion, part: SourceSection<'_>, name: &s
     match insert(&mut conversion.graph.pod_metadata, name, from, to) {
         Ok(()) => conversion.kept(part, &format!("kubernetes.metadata ({name})")),
         Err(why) => {
-            let fix = "add it to `kubernetes.metadata` under another name, if possible (docs/reference/kubernetes.md)";
+            let fix = "add it to `kubernetes.metadata` under another name, if possible (docs/guides/kubernetes.md)";
             conversion.lost(part, part.at, format!("`{name}` is not added: {why}"), fix);
         }
     }
