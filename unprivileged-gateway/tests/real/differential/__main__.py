@@ -1,7 +1,7 @@
 """Sends the same inputs through a real Prometheus 3 and through the gateway, and compares the series.
 
 The gateway runs the output of `gateway convert` for Prometheus' configuration, and writes to that Prometheus with the
-label `via`. Every case must give the same series on both sides, unless docs/guides/collecting-metrics.md lists it, and
+label `via`. Every case must give the same series on both sides, unless docs/internals/sources.md lists it, and
 every listed case must differ. Only the newest sample of each series is compared, without its timestamp.
 
 Usage, in the parent directory of this package: python3 -m differential GATEWAY PROMETHEUS
@@ -25,7 +25,7 @@ from testkit.programs import Gateway, Prometheus, write_json
 from . import certificates, names, otlp, pages, responses
 from .case import Case
 
-MANUAL = Path(__file__).parents[4] / "docs/guides/collecting-metrics.md"
+MANUAL = Path(__file__).parents[4] / "docs/internals/sources.md"
 # These depend on the moment of the scrape.
 NOT_COMPARED = {"scrape_duration_seconds", "scrape_series_added"}
 ISOLATED = "BULKHEAD_IN_NAMESPACES"
