@@ -24,7 +24,7 @@ simulate:
 		$(SKIP:%=--skip %)
 	@BULKHEAD_SEEDS=$(SAMPLING_SEEDS) cargo test --locked --profile simulator -p simulator -- --include-ignored sampling
 
-# Tests against real servers, most of which it installs (docs/guides/backends.md). SCENARIO=nginx selects scenarios.
+# Tests against real servers, most of which it installs (docs/tested.md). SCENARIO=nginx selects scenarios.
 real:
 	@scripts/real.sh $(SCENARIO) $(SCENE)
 

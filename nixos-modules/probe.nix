@@ -90,8 +90,8 @@ in
             default = true;
             example = false;
             description = ''
-              Whether to unwind stacks with .eh_frame tables (see docs/guides/collecting-profiles.md about a patent). If false,
-              only frame pointers are used.
+              Whether to unwind stacks with .eh_frame tables (see docs/guides/collecting-profiles.md about a patent).
+              If false, only frame pointers are used.
             '';
           };
           logs.files = mkOption {

@@ -39,6 +39,11 @@ chart() {
     nix/check.sh chart helm/bulkhead
 }
 
+dependencies() {
+    need_conda cargo-deny cargo-deny || { echo "SKIP lint of licences and sources: cargo-deny is missing" && return; }
+    cargo-deny --locked --offline check licenses sources
+}
+
 workflows() {
     need_conda actionlint actionlint || { echo "SKIP lint of workflows: actionlint is missing" && return; }
     actionlint .github/workflows/*.yml
@@ -65,5 +70,6 @@ enqueue "Python" python_files
 enqueue "web UI" web_ui
 enqueue "chart" chart
 enqueue "workflows" workflows
+enqueue "licences and sources" dependencies
 enqueue "rustdoc" nix/check.sh docs
 end_steps

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# `make real` runs the scenarios with real servers that docs/guides/backends.md describes. It installs nginx,
+# `make real` runs the scenarios with real servers that docs/tested.md describes. It installs nginx,
 # Prometheus, VictoriaMetrics, VictoriaLogs, Jaeger, rsyslog and the OpenTelemetry Collector under target/tools, and
 # uses Loki, Tempo and Pyroscope if the environment names them. Arguments go to unprivileged-gateway/tests/real: parts
 # of scenario names, `--short`, or a measurement (`work`, `standstill`).

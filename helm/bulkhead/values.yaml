@@ -31,7 +31,7 @@ images:
     # @schema { enum: [ Always, IfNotPresent, Never ] }
     pullPolicy: IfNotPresent
   probe:
-    # -- The probe image, which the node agent uses.
+    # -- The probe image, which the collector pod uses.
     repository: bulkhead-probe
     # -- The tag of the probe image. Defaults to the chart's `appVersion`.
     tag: ""
@@ -72,28 +72,28 @@ workloadIdentity:
   # -- The identity's tenant ID, if it differs from the cluster's.
   tenantId: ""
 
-# -- An existing Secret with the keys `cluster-key` (at least 16 characters, shared by all replicas) and `page-token`
-# (the web UI's token). If empty, Helm generates a Secret once, provided that it has access to the cluster.
+# -- An existing Secret with the keys `cluster-key` (at least 16 characters, shared by all gateway pods) and
+# `page-token` (the web UI's token). If empty, Helm generates a Secret once, provided that it has access to the cluster.
 existingSecret: ""
 
 gateway:
-  # -- Deploy the gateway, whose replicas receive OTLP, scrape targets and forward data for the whole cluster.
+  # -- Deploy the gateway pods, which receive OTLP, scrape targets and forward data for the whole cluster.
   enabled: true
   # -- Also accept the token `read-token` of the Secret, which allows only reading: the web UI and searches.
   readToken: false
   # -- The kind of workload. `Deployment` requires a volume that is deleted with its pod.
   # @schema { enum: [ StatefulSet, Deployment ] }
   kind: StatefulSet
-  # -- The number of replicas if autoscaling is disabled.
+  # -- The number of gateway pods if autoscaling is disabled.
   # @schema { minimum: 0 }
   replicas: 2
   autoscaling:
-    # -- Scale the number of replicas with the load.
+    # -- Scale the number of gateway pods with the load.
     enabled: true
-    # -- The minimum number of replicas.
+    # -- The minimum number of gateway pods.
     # @schema { minimum: 1 }
     min: 2
-    # -- The maximum number of replicas.
+    # -- The maximum number of gateway pods.
     # @schema { minimum: 1 }
     max: 6
     # -- The target CPU utilisation, in percent of the request. 0 disables scaling on CPU.
@@ -108,10 +108,10 @@ gateway:
       # which needs an adapter.
       # @schema { enum: [ none, keda, hpa ] }
       source: none
-      # -- The target backlog in seconds, averaged over the replicas.
+      # -- The target backlog in seconds, averaged over the gateway pods.
       # @schema { minimum: 2 }
       seconds: 10
-      # -- The URL of a Prometheus that scrapes the replicas, for `keda`. If empty, KEDA (2.20 or later) reads their
+      # -- The URL of a Prometheus that scrapes the gateway pods, for `keda`. If empty, KEDA (2.20 or later) reads their
       # `/metrics` directly.
       prometheusUrl: ""
       # -- An existing TriggerAuthentication in the release's namespace, with which KEDA signs in at `prometheusUrl`.
@@ -146,12 +146,12 @@ gateway:
     # -- Verify the kubelets' certificates against the cluster's CA. In many clusters they are self-signed.
     verifyCertificate: false
   cluster:
-    # -- Distribute scrape targets among the replicas, and hand over the backlog of a replica that leaves. `auto`
-    # enables this if a cluster key is available.
+    # -- Distribute scrape targets among the gateway pods, and hand over the backlog of a gateway pod that leaves.
+    # `auto` enables this if a cluster key is available.
     # @schema { type: [ string, boolean ], enum: [ auto, true, false ] }
     enabled: auto
   storage:
-    # -- The type of volume. `claim` gives each replica a volume that is kept after a scale-down. `ephemeral` uses a
+    # -- The type of volume. `claim` gives each gateway pod a volume that is kept after a scale-down. `ephemeral` uses a
     # volume that is deleted with its pod. `emptyDir` uses the node's disk and is also deleted with its pod.
     # @schema { enum: [ claim, ephemeral, emptyDir ] }
     type: claim
@@ -160,7 +160,7 @@ gateway:
     size: 10Gi
     # -- The storage class. Defaults to the cluster's default class.
     className: ""
-    # -- Confirms that the backlog in an `emptyDir` may be lost if its pod is deleted and no other replica takes it
+    # -- Confirms that the backlog in an `emptyDir` may be lost if its pod is deleted and no other gateway pod takes it
     # over.
     acceptLoss: false
   service:
@@ -213,23 +213,23 @@ gateway:
     # -- The host name of the route.
     host: ""
   networkPolicy:
-    # -- Create a NetworkPolicy that allows only replicas to reach the clustering ports.
+    # -- Create a NetworkPolicy that allows only gateway pods to reach the clustering ports.
     enabled: true
     # -- The clients that may send data, in the form of a NetworkPolicy's `from`. If empty, all clients may.
     producers: []
     # -- The clients that may reach the web UI and `/metrics`. If empty, all clients may.
     viewers: []
   podDisruptionBudget:
-    # -- Create a PodDisruptionBudget, which by default allows one replica to be evicted at a time.
+    # -- Create a PodDisruptionBudget, which by default allows one gateway pod to be evicted at a time.
     enabled: true
-    # -- The number or percentage of replicas that must stay available during a node drain.
+    # -- The number or percentage of gateway pods that must stay available during a node drain.
     # @schema { type: [ integer, string, "null" ] }
     minAvailable: null
-    # -- The number or percentage of replicas that may be unavailable during a node drain. Defaults to 1.
+    # -- The number or percentage of gateway pods that may be unavailable during a node drain. Defaults to 1.
     # @schema { type: [ integer, string, "null" ] }
     maxUnavailable: null
-  # -- Resource requests and limits of each replica. `auto` requests 200m and 192Mi with `recommended`, and 500m and 1Gi
-  # otherwise.
+  # -- Resource requests and limits of each gateway pod. `auto` requests 200m and 192Mi with `recommended`, and 500m and
+  # 1Gi otherwise.
   # @schema { $ref: "#/definitions/Resources" }
   resources:
     requests: { cpu: auto, memory: auto }
@@ -265,8 +265,8 @@ gateway:
   podAnnotations: {}
   # -- Additional pod labels, such as `azure.workload.identity/use`.
   podLabels: {}
-  # -- The time in seconds that a replica has to stop. A replica that leaves permanently hands over its backlog within
-  # 25 s. The pod's grace period also includes `config.receive.otlp.shutdown_delay`, which the chart sets to 5 s.
+  # -- The time in seconds that a gateway pod has to stop. A gateway pod that leaves permanently hands over its backlog
+  # within 25 s. The pod's grace period also includes `config.receive.otlp.shutdown_delay`, which the chart sets to 5 s.
   # @schema { minimum: 5 }
   terminationGracePeriodSeconds: 30
   # -- Additional environment variables, which the configuration can use as `${NAME}`.
@@ -295,20 +295,21 @@ gateway:
   tolerations: []
   # -- Affinity rules of the pods.
   affinity: {}
-  # -- Spread replicas across zones and nodes where possible.
+  # -- Spread the gateway pods across zones and nodes where possible.
   topologySpread: true
-  # -- Constraints that replace those of `topologySpread`. A constraint without a `labelSelector` selects the replicas.
+  # -- Constraints that replace those of `topologySpread`. A constraint without a `labelSelector` selects the gateway
+  # pods.
   # @schema { items: { type: object, required: [ maxSkew, topologyKey, whenUnsatisfiable ] } }
   topologySpreadConstraints: []
   # -- The priority class of the pods.
   priorityClassName: ""
 
 collector:
-  # -- Deploy the node agent, which reads pod logs and profiles CPU usage on every node. It needs a namespace with the
-  # Pod Security level `privileged`.
+  # -- Deploy the collector pod, which reads pod logs and profiles CPU usage on every node. It needs a namespace with
+  # the Pod Security level `privileged`.
   enabled: true
-  # -- The configuration of the node agent's gateway. The chart adds `node`, `storage`, `probe`, `kubernetes.node` and
-  # `http.auth`. Set `logs.pods.parse: auto` to join stack traces and read each line's time and level
+  # -- The configuration of the collector pod's gateway. The chart adds `node`, `storage`, `probe`, `kubernetes.node`
+  # and `http.auth`. Set `logs.pods.parse: auto` to join stack traces and read each line's time and level
   # (docs/guides/collecting-logs.md).
   # @schema { $ref: "#/definitions/Config" }
   config:
@@ -324,25 +325,25 @@ collector:
   # -- Secrets to mount at `/etc/bulkhead/secrets/NAME/`.
   # @schema { items: { type: string, minLength: 1 } }
   secrets: []
-  # -- Report each node's state to the gateway replicas, which show it on the web UI's Cluster page. `auto` does so if
-  # the chart has a token, unless you set the gateway's `http.auth` or `http.tls`, or the node agent's `fleet`.
+  # -- Report each node's state to the gateway pods, which show it on the web UI's Cluster page. `auto` does so if
+  # the chart has a token, unless you set the gateway's `http.auth` or `http.tls`, or the collector pod's `fleet`.
   # @schema { type: [ string, boolean ], enum: [ auto, true, false ] }
   reportToGateway: auto
-  # -- Let the users of the gateway replicas search and release each node's records. Requires `reportToGateway`.
+  # -- Let the users of the gateway pods search and release each node's records. Requires `reportToGateway`.
   allowQueries: true
-  # -- Send to the gateway replicas instead of the backends. The backlog of an outage then lies on the replicas'
-  # volumes, and survives the loss of a node. `config.send` must have no backend that the replicas lack.
+  # -- Send to the gateway pods instead of the backends. The backlog of an outage then lies on the gateway pods'
+  # volumes, and survives the loss of a node. `config.send` must have no backend that the gateway pods lack.
   sendThroughGateway: false
   # -- An existing Secret for `sendThroughGateway`, with `ca.crt`, and with `tls.crt` and `tls.key` for server and
   # client authentication as `NAME-cluster.NAMESPACE.svc`. If empty, Helm generates one, provided that it has access to
   # the cluster.
   edgeSecret: ""
   service:
-    # -- The name of the Service, which exists if the node agent has listeners. Defaults to the DaemonSet's name, which
-    # is also used while Helm finds a Service of this name that does not belong to the release.
+    # -- The name of the Service, which exists if the collector pod has listeners. Defaults to the DaemonSet's name,
+    # which is also used while Helm finds a Service of this name that does not belong to the release.
     # @schema { maxLength: 63, pattern: "^([a-z]([-a-z0-9]*[a-z0-9])?)?$" }
     name: ""
-    # -- With `Local`, a sender reaches the node agent of its own node. With `Cluster`, it reaches any node agent.
+    # -- With `Local`, a sender reaches the collector pod of its own node. With `Cluster`, it reaches any collector pod.
     # @schema { enum: [ Local, Cluster ] }
     internalTrafficPolicy: Local
     # -- Also open the ports that receive data as `hostPort` on each node, for senders that use their node's address.
@@ -379,8 +380,8 @@ collector:
     # -- Stack samples per second per CPU. 0 disables profiling.
     # @schema { minimum: 0, maximum: 1000 }
     hz: 97
-    # -- Unwind stacks with `.eh_frame` tables (see docs/guides/collecting-profiles.md about a patent). If false, only frame
-    # pointers are used.
+    # -- Unwind stacks with `.eh_frame` tables (see docs/guides/collecting-profiles.md about a patent). If false, only
+    # frame pointers are used.
     tables: true
     # -- Resolve function names for Python, Java, JavaScript, PHP, Ruby and .NET (docs/guides/collecting-profiles.md).
     languages: true
@@ -427,12 +428,12 @@ collector:
     # -- Annotations of the service account.
     annotations: {}
   rbac:
-    # -- Create the roles and bindings that the configuration needs. The node agent lists pods to label logs and
+    # -- Create the roles and bindings that the configuration needs. The collector pod lists pods to label logs and
     # profiles.
     create: true
-    # -- Grant `get` on `nodes/metrics` and `/metrics` if a job of the node agent presents the pod's token.
+    # -- Grant `get` on `nodes/metrics` and `/metrics` if a job of the collector pod presents the pod's token.
     controlPlane: true
-    # -- Additional rules for the node agent's ClusterRole.
+    # -- Additional rules for the collector pod's ClusterRole.
     # @schema { items: { type: object, required: [ verbs ] } }
     extraRules: []
   networkPolicy:
@@ -466,7 +467,7 @@ collector:
   # -- Additional volume mounts of the gateway container.
   # @schema { items: { type: object, required: [ name, mountPath ] } }
   extraVolumeMounts: []
-  # -- The number or percentage of node agents that may be unavailable during an upgrade.
+  # -- The number or percentage of collector pods that may be unavailable during an upgrade.
   # @schema { type: [ integer, string ] }
   maxUnavailable: 10%
   # -- The node selector of the pods.
@@ -531,8 +532,8 @@ dashboards:
   labels: { grafana_dashboard: "1" }
 
 loadTest:
-  # -- Create a Job that sends logs through the replicas to your real backends. Turn it off at the next upgrade, since a
-  # Job cannot be changed. The script of docs/guides/sizing.md#load-test runs it without this value.
+  # -- Create a Job that sends logs through the gateway pods to your real backends. Turn it off at the next upgrade,
+  # since a Job cannot be changed. The script of docs/guides/sizing.md#load-test runs it without this value.
   enabled: false
   # -- The log records per second in each step.
   # @schema { minItems: 1, items: { type: [ integer, string ], minimum: 1, pattern: "^[0-9]+([.][0-9]+)?[kKmM]?$" } }

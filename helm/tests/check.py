@@ -271,7 +271,7 @@ def wrong_shared_destinations(chart):
     _, objects = render(chart, values)
     text = next(o for o in objects if rules.name(o) == f"ConfigMap/{RELEASE}-collector")["data"]["10-chart.yaml"]
     if (kinds := list(yaml.safe_load(text)["send"])) != ["edge"]:
-        yield f"the node agents send to {kinds}"
+        yield f"the collector pods send to {kinds}"
 
 
 def wrong_load_test(chart):
@@ -484,7 +484,7 @@ def main():
         score.report("an unquoted `off` reaches the gateway", wrong_keys_with_off())
         score.report("an empty section gives no stack trace", unclear_errors_of_empty_sections(chart))
         score.report("the table of receivers", wrong_receivers())
-        score.report("the node agents leave shared destinations to the replicas", wrong_shared_destinations(chart))
+        score.report("the collector pods leave shared destinations to the replicas", wrong_shared_destinations(chart))
         score.report("the load test", wrong_load_test(chart))
         score.report("every source of an Azure identity is accepted", refused_identities(chart))
         score.report("KEDA's triggers", wrong_keda_triggers(chart, rendered.get("aks", [])))

@@ -2,8 +2,8 @@
 cpu:
   enabled: true
   hz: 97
-  # Unwind stacks with .eh_frame tables (see docs/guides/collecting-profiles.md about a patent). If false, only frame pointers are
-  # used.
+  # Unwind stacks with .eh_frame tables (see docs/guides/collecting-profiles.md about a patent). If false, only frame
+  # pointers are used.
   tables: true
 logs:
   # Plain log files, as a list of path patterns for each name. The labels and the parser of a name are set in

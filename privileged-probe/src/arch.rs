@@ -31,7 +31,7 @@ pub(crate) struct Architecture {
 
 pub(crate) const X86: Architecture = Architecture {
     name: "x86_64",
-    elf_machine: elf::EM_X86_64.0,
+    elf_machine: elf::EM_X86_64,
     pe_machine: 0x8664,
     vendor: Vendor::Default,
     stack_pointer: X86_64::RSP,
@@ -46,7 +46,7 @@ pub(crate) const X86: Architecture = Architecture {
 
 pub(crate) const ARM: Architecture = Architecture {
     name: "aarch64",
-    elf_machine: elf::EM_AARCH64.0,
+    elf_machine: elf::EM_AARCH64,
     pe_machine: 0xaa64,
     vendor: Vendor::AArch64,
     stack_pointer: AArch64::SP,

@@ -1,4 +1,4 @@
-{{/* With `collector.sendThroughGateway`, each collector is an edge of the replicas, which deliver its records. */}}
+{{/* With `collector.sendThroughGateway`, each collector is an edge of the gateway pods, which deliver its records. */}}
 
 {{/* Returns the name of the Secret with the certificate of both sides, or nothing if the collectors send directly. */}}
 {{- define "bulkhead.edgeSecret" -}}
@@ -7,7 +7,7 @@
 {{- end -}}
 {{- end -}}
 
-{{/* Called with a dict of `root` and the replicas' `config`, to which it adds the listener. */}}
+{{/* Called with a dict of `root` and the gateway pods' `config`, to which it adds the listener. */}}
 {{- define "bulkhead.addEdgeListener" -}}
 {{- $tls := dict "cert_file" "/etc/bulkhead/edge/tls.crt" "key_file" "/etc/bulkhead/edge/tls.key" "client_ca_file" "/etc/bulkhead/edge/ca.crt" -}}
 {{- $_ := merge .config (dict "receive" (dict "edge" (dict "tls" $tls "max_connections" 10000))) -}}
@@ -26,7 +26,7 @@
 {{- $_ := set $edge "tls" (dict "cert_file" "/etc/bulkhead/edge/tls.crt" "key_file" "/etc/bulkhead/edge/tls.key" "ca_file" "/etc/bulkhead/edge/ca.crt") -}}
 {{- if (.config.fleet).allow_queries }}{{ $_ := set $edge "allow_queries" true }}{{ end -}}
 {{- $_ := merge .config (dict "send" (dict "edge" (dict "gateway" $edge))) -}}
-{{- /* A collector cannot see that a destination of the replicas depends on the pod. */ -}}
+{{- /* A collector cannot see that a destination of the gateway pods depends on the pod. */ -}}
 {{- $replicas := include "bulkhead.config" (dict "root" .root "component" "gateway") | fromYaml -}}
 {{- $hasRules := or .root.Values.gateway.existingConfigMap (regexMatch "\"where\":|\"tenant\":\\{" (toJson $replicas.send)) -}}
 {{- if and $hasRules (hasKey .config "kubernetes") (not (hasKey .config.kubernetes "always_wait_for_pods")) -}}
@@ -35,7 +35,7 @@
 {{- end -}}
 
 {{/*
-Called with a dict of `root` and a collector's `config`, from which it removes the destinations that the replicas have
+Called with a dict of `root` and a collector's `config`, from which it removes the destinations that the gateway pods have
 too. It fails if a backend would get other records than before, or would still lose them with the node.
 */}}
 {{- define "bulkhead.leaveToReplicas" -}}
@@ -50,7 +50,7 @@ too. It fails if a backend would get other records than before, or would still l
 {{- $own := include "bulkhead.comparable" (list $destination $hasOtlpLogs) -}}
 {{- $twin := "" -}}
 {{- range $key, $_ := $replicas }}{{ if eq $own (include "bulkhead.comparable" (list . $hasOtlpLogs)) }}{{ $twin = $key }}{{ end }}{{ end -}}
-{{- $refusal := printf "with collector.sendThroughGateway the replicas deliver all records, but %%s collector.config.send.%s.%s: %%s" $kind $name -}}
+{{- $refusal := printf "with collector.sendThroughGateway the gateway pods deliver all records, but %%s collector.config.send.%s.%s: %%s" $kind $name -}}
 {{- if regexMatch "\\$\\{(K8S_NODE_NAME|HOSTNAME|POD_NAME[^S]|POD_IP)" $own -}}
 {{- fail (printf $refusal "they have other values for the variables of" "set that label in a stage of collector.config.process, and move the destination to the top-level send") -}}
 {{- else if or (not $twin) (and (contains "${" $own) (not $hasSameVariables)) -}}
@@ -60,7 +60,7 @@ too. It fails if a backend would get other records than before, or would still l
 {{- end -}}
 {{- range $name, $other := $others -}}
 {{- if and $destinations (not $other.where) (ne $kind "otlp") -}}
-{{- fail (printf "with collector.sendThroughGateway, the replicas' send.%s.%s would also get the records of the node agents: give it a `where`, or delete collector.config.send.%s if that is intended" $kind $name $kind) -}}
+{{- fail (printf "with collector.sendThroughGateway, the gateway pods' send.%s.%s would also get the records of the collector pods: give it a `where`, or delete collector.config.send.%s if that is intended" $kind $name $kind) -}}
 {{- end -}}
 {{- end -}}
 {{- $_ := unset $send $kind -}}

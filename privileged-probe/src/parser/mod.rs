@@ -91,7 +91,7 @@ fn parse<'d, R: ReadRef<'d>>(data: R) -> Result<Elf<'d, R>, String> {
 
 fn architecture<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>) -> Result<&'static Architecture, String> {
     let machine = elf.elf_header().e_machine.get(LittleEndian);
-    Architecture::of_elf(machine.0).ok_or_else(|| format!("not an executable for {}", arch::NAMES))
+    Architecture::of_elf(machine).ok_or_else(|| format!("not an executable for {}", arch::NAMES))
 }
 
 /// Returns the contents of a section, unless it is missing or too large.
@@ -110,7 +110,7 @@ fn layout<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>) -> Result<Layout, String> {
     let mut segments = Vec::new();
     for header in elf.elf_program_headers() {
         // Adjacent segments may share a page (lld's layout), so only the executable one counts.
-        if header.p_type(LittleEndian) == elf::PT_LOAD && header.p_flags(LittleEndian).0 & elf::PF_X.0 != 0 {
+        if header.p_type(LittleEndian) == elf::PT_LOAD && header.p_flags(LittleEndian) & elf::PF_X != 0 {
             segments.push(Segment {
                 offset: header.p_offset(LittleEndian),
                 size: header.p_filesz(LittleEndian),

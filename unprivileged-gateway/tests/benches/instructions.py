@@ -17,11 +17,12 @@ import sys
 import tempfile
 from contextlib import ExitStack
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from cluster_loads import LOADS, Api, Load, chart_sections, expect_pods_found
 from stage import as_installed
-from testkit.checks import Failed, wait_for
+from testkit.checks import Failed, expect, run_tests, wait_for
 from testkit.net import free_address
 from testkit.process import output
 from testkit.programs import Gateway, Sink
@@ -142,24 +143,21 @@ def count(bin_dir: Path, name: str) -> float:
     return (many - few) / (many_records - few_records)
 
 
+def check(bin_dir: Path, function: str) -> str:
+    counted, recorded = count(bin_dir, function), RECORDED.get(function)
+    text = f"{counted:.0f} instructions per record, recorded {recorded}"
+    # A much lower count means that work has moved out of the function, or that RECORDED is out of date.
+    is_ok = recorded is not None and recorded / 2 <= counted <= recorded * ALLOWED
+    expect(is_ok, f"{text}; if that is intended, change RECORDED in {__file__}")
+    return text
+
+
 def main() -> int:
     if platform.machine() != "x86_64":
         print("SKIP instructions: they are recorded for x86-64 only")
         return 0
-    failed, selected = 0, sys.argv[2:] or list(RECORDED)
-    for function in selected:
-        counted = count(Path(sys.argv[1]).absolute(), function)
-        if (recorded := RECORDED.get(function)) is None:
-            failed += 1
-            print(f"{function}: {counted:.0f} instructions per record ... FAILED; add it to RECORDED in {__file__}")
-            continue
-        # A much lower count means that work has moved out of the function, or that RECORDED is out of date.
-        is_ok = recorded / 2 <= counted <= recorded * ALLOWED
-        failed += not is_ok
-        advice = "ok" if is_ok else f"FAILED; if that is intended, change RECORDED in {__file__}"
-        print(f"{function}: {counted:.0f} instructions per record, recorded {recorded} ... {advice}")
-    print(f"{len(selected) - failed} passed, {failed} failed")
-    return failed
+    bin_dir = Path(sys.argv[1]).absolute()
+    return run_tests({function: partial(check, bin_dir, function) for function in sys.argv[2:] or RECORDED}, jobs=1)
 
 
 if __name__ == "__main__":

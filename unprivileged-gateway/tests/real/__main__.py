@@ -1,4 +1,4 @@
-"""Runs scenarios with real backends and prints the results. `make real` starts it; see docs/guides/backends.md.
+"""Runs scenarios with real backends and prints the results. `make real` starts it; see docs/tested.md.
 
 Environment variables such as BULKHEAD_LOKI_BIN name the programs, and BULKHEAD_PROMETHEUS names an older Prometheus.
 scripts/real.sh sets them for the programs that it installs. The scenarios of other programs are skipped.

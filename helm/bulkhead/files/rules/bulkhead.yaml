@@ -353,7 +353,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "The node agent of {{ $labels.node }} does not report, so its logs and profiles are not collected."
+          summary: "The collector pod of {{ $labels.node }} does not report, so its logs and profiles are not collected."
           runbook: docs/alerts.md#collectordown
       - alert: EdgeSilent
         expr: min by (cluster, namespace, job, edge) (bulkhead_edge_silent) == 1

@@ -126,7 +126,7 @@ def missing_collector(trial: Trial) -> None:
     wait_for("both replicas to name only that node", lambda: down(f'node="{missing}"') == down() == [1, 1], 180)
     top = trial.kubectl("exec", "bulkhead-0", "--", "gateway", "top", "--count", "1")
     (trial.directory / "top.txt").write_text(top)
-    trial.check(f"{missing}: no node agent has reported" in top, f"`gateway top` does not name {missing}: {top}")
+    trial.check(f"{missing}: no collector pod has reported" in top, f"`gateway top` does not name {missing}: {top}")
     trial.alerts.require("CollectorDown", node=missing)
 
     trial.kubectl("delete", "resourcequota", "one")

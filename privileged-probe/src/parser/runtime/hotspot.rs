@@ -61,22 +61,58 @@ const TYPE_ENTRY_BYTES: usize = 40;
 const VALUE: u64 = 32;
 const ADDRESS: u64 = 40;
 
+/// The tables in which the JVM describes its own structures.
+struct Tables<'a, 'i, 'd, R: ReadRef<'d>> {
+    image: &'a Image<'i, 'd, R>,
+    /// The values that the loader writes to some addresses.
+    relocated: HashMap<u64, u64>,
+}
+
+impl<'d, R: ReadRef<'d>> Tables<'_, '_, 'd, R> {
+    fn pointer_at(&self, at: u64) -> u64 {
+        match self.relocated.get(&at) {
+            Some(&to) if to != 0 => to,
+            _ => self.image.number(at, 8),
+        }
+    }
+
+    fn name_at(&self, at: u64) -> Option<&str> {
+        match self.pointer_at(at) {
+            0 => None,
+            to => c_string(self.image.bytes(to, 256)),
+        }
+    }
+
+    /// Returns the address of each entry by its name. An entry begins with this many names, which are joined by dots.
+    fn read_table(&self, symbol: &str, entry_bytes: usize, names: u64) -> Option<HashMap<String, u64>> {
+        let first = self.pointer_at(self.image.address(symbol)?);
+        let mut entries = HashMap::new();
+        for at in (first..u32::MAX.into()).step_by(entry_bytes).take(ENTRIES_MAX) {
+            let parts: Option<Vec<&str>> = (0..names).map(|number| self.name_at(at + 8 * number)).collect();
+            // The last entry has no name.
+            let Some(parts) = parts else { break };
+            entries.insert(parts.join("."), at);
+        }
+        Some(entries)
+    }
+}
+
 pub(super) fn describe<'d, R: ReadRef<'d>>(image: &Image<'_, 'd, R>) -> Option<Runtime> {
-    let relocated: HashMap<u64, u64> =
-        image.elf.dynamic_relocations()?.map(|(at, relocation)| (at, relocation.addend() as u64)).collect();
-    let pointer = |at: u64| relocated.get(&at).copied().filter(|to| *to != 0).unwrap_or_else(|| image.number(at, 8));
-    let name = |at: u64| Some(pointer(at)).filter(|to| *to != 0).and_then(|to| c_string(image.bytes(to, 256)));
-    let table =
-        |symbol, stride| Some((pointer(image.address(symbol)?)..u32::MAX.into()).step_by(stride).take(ENTRIES_MAX));
-    let fields = table("gHotSpotVMStructs", FIELD_ENTRY_BYTES)?
-        .map_while(|at| Some((format!("{}.{}", name(at)?, name(at + 8)?), at)));
-    let types = table("gHotSpotVMTypes", TYPE_ENTRY_BYTES)?.map_while(|at| Some((name(at)?.to_owned(), at)));
-    let entries: HashMap<String, u64> = fields.chain(types).collect();
-    let cell = |(index, field): (usize, &&str)| {
-        let entry = field.trim_start_matches('?').split('|').find_map(|name| entries.get(name));
-        entry.map(|at| at + if index < STATICS { ADDRESS } else { VALUE }).or(field.starts_with('?').then_some(0))
-    };
-    let mut cells: Vec<u64> = FIELDS.iter().enumerate().map(cell).collect::<Option<_>>()?;
+    let relocated = image.elf.dynamic_relocations()?.map(|(at, relocation)| (at, relocation.addend() as u64)).collect();
+    let tables = Tables { image, relocated };
+    let mut entries = tables.read_table("gHotSpotVMStructs", FIELD_ENTRY_BYTES, 2)?;
+    entries.extend(tables.read_table("gHotSpotVMTypes", TYPE_ENTRY_BYTES, 1)?);
+
+    let mut cells = Vec::new();
+    for (index, field) in FIELDS.iter().enumerate() {
+        let is_optional = field.starts_with('?');
+        match field.trim_start_matches('?').split('|').find_map(|name| entries.get(name)) {
+            Some(entry) if index < STATICS => cells.push(entry + ADDRESS),
+            Some(entry) => cells.push(entry + VALUE),
+            None if is_optional => cells.push(0),
+            None => return None,
+        }
+    }
     cells.push(image.address(STUBS).unwrap_or(0));
     Some(Runtime { language: Language::Java, addresses: narrow(&cells)?, numbers: Vec::new() })
 }

@@ -4,8 +4,8 @@
 //! catches up. A backlog is orphaned when its member has declared that it leaves it behind, or has been absent for some
 //! time. It is cleared when the member returns.
 //!
-//! The volume of an ephemeral member, a node agent or an edge may go away with its node, and another disk may then use
-//! the same name. So such a *disk* has an entry under a name of its own, `NODE@DISK`, which is never a member. Its
+//! The volume of an ephemeral member, a collector pod or an edge may go away with its node, and another disk may then
+//! use the same name. So such a *disk* has an entry under a name of its own, `NODE@DISK`, which is never a member. Its
 //! reports are numbered with their time. The backlog is *lost* when they cease, and is forgotten a day later. Earlier
 //! versions take such an entry for a member that they have not met, and relay it.
 //!

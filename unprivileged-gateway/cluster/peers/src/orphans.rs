@@ -1,5 +1,5 @@
-//! Persists, logs and lists the backlogs of other members, and those that have gone away with a member, a node agent or
-//! an edge ([`cluster::OrphanedLogs`]).
+//! Persists, logs and lists the backlogs of other members, and those that have gone away with a member, a collector pod
+//! or an edge ([`cluster::OrphanedLogs`]).
 //!
 //! If the file cannot be written, the list is lost at exit, and the other members relay it again.
 
@@ -139,7 +139,7 @@ impl OrphanedLogs {
         self.0.state.lock().list.refresh_disk(report)
     }
 
-    /// Notes the node agents and edges that have fallen silent with a backlog, and those that have returned.
+    /// Notes the collector pods and edges that have fallen silent with a backlog, and those that have returned.
     pub fn follow_fleet(&self, nodes: &[FleetNode], now_ms: u64) {
         let mut state = self.0.state.lock();
         let has_losses = state.list.known().any(|known| known.report.records > 0);

@@ -58,7 +58,7 @@ test('the list and the calls have the incident and its exception', { skip }, asy
   const list = await output();
   assert.match(
     list,
-    /\nfront, orders and billing fail, since .*\n 100 % POST \/charge of billing: KeyError: vat, in \d+ of \d+ failed traces/,
+    /\nfront, orders and billing fail, since .*\n 100 % POST \/charge of billing: KeyError: vat, in /,
   );
   assert.match(list, /\n about \d+ failed requests; (\d+) of \1 /);
   assert.match(list, /`gateway services billing` shows the details/);

@@ -73,14 +73,14 @@ deserializable!(
     /// Undelivered data on a volume that no member has mounted.
     #[derive(PartialEq, Eq)]
     pub struct OrphanedLog {
-        /// The name of the member, node agent or edge that is gone.
+        /// The name of the member, collector pod or edge that is gone.
         pub node: String,
         pub records: u64,
         pub bytes: u64,
         /// The time at which it left.
         pub since_ms: u64,
-        /// Whether the volume goes away with its node, as that of an ephemeral member or a node agent does. The entry
-        /// then ends after a day.
+        /// Whether the volume goes away with its node, as that of an ephemeral member or a collector pod does. The
+        /// entry then ends after a day.
         #[serde(default)]
         pub is_lost: bool,
     }

@@ -29,7 +29,7 @@ pub struct StaticJob {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct FileSdJob {
     /// The YAML or JSON files that list the targets. They are read again when they change. The file name may contain
-    /// one `*`.
+    /// `*`.
     #[schemars(with = "Vec<PathText>")]
     pub paths: Vec<PathBuf>,
     #[serde(flatten)]

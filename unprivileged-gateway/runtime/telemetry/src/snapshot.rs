@@ -31,7 +31,7 @@ pub struct StatusSnapshot {
     pub lost: LostBacklogs,
 }
 
-/// The backlogs that have gone away with a node agent, an edge or an ephemeral member.
+/// The backlogs that have gone away with a collector pod, an edge or an ephemeral member.
 #[derive(Clone, Debug, Default)]
 pub struct LostBacklogs {
     /// Those of the last day.

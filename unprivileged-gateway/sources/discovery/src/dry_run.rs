@@ -43,9 +43,10 @@ pub fn jobs(scrape: &Scrape, found: &[Labels], cluster: &Cluster) -> Result<Jobs
     }
     for (name, listed) in &scrape.files {
         let mut template = JobTemplate::new("files", name, &listed.requested)?;
+        let matchers: Vec<_> = listed.paths.iter().map(|path| file_sd::matcher(path)).collect();
         let named = |labels: &&Labels| {
             let file = labels.get("__meta_filepath");
-            !file.is_empty() && listed.paths.iter().any(|path| file_sd::is_named(path, file.as_ref()))
+            !file.is_empty() && matchers.iter().any(|is_named| is_named(file.as_ref()))
         };
         jobs.insert(template.id(), template.build_job(found.iter().filter(named).cloned().collect(), None));
     }

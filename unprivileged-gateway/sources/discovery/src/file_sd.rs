@@ -96,8 +96,10 @@ impl PolledJob {
     /// A path is named by its number, because it may differ between the members of a cluster.
     fn paths_without_targets(&self) -> Vec<String> {
         let TargetFiles { paths, target_files } = &self.files;
-        let has_targets =
-            |path: &Path| target_files.iter().any(|(name, it)| is_named(path, name) && !it.found.is_empty());
+        let has_targets = |path: &Path| {
+            let is_named = matcher(path);
+            target_files.iter().any(|(name, it)| is_named(name) && !it.found.is_empty())
+        };
         let empty = (1..).zip(paths).filter(|(_, path)| !has_targets(path));
         empty.filter_map(|(number, _)| self.template.shared_list(&format!("path {number}"))).collect()
     }
@@ -125,7 +127,8 @@ impl TargetFiles {
                 }
             }
         }
-        self.target_files.retain(|file, _| named.contains(file) || unlisted.iter().any(|path| is_named(path, file)));
+        let unlisted: Vec<_> = unlisted.iter().map(|path| matcher(path)).collect();
+        self.target_files.retain(|file, _| named.contains(file) || unlisted.iter().any(|is_named| is_named(file)));
         for path in named {
             self.target_files.entry(path.clone()).or_default().poll(&path);
         }
@@ -173,8 +176,7 @@ fn matching(path: &Path) -> io::Result<Vec<PathBuf>> {
         return Ok(vec![path.to_owned()]);
     }
     let directory = path.parent().unwrap_or(Path::new("."));
-    let pattern = path.to_owned();
-    let files = config::slow_file::list(directory, FILES_MAX + 1, move |file| is_named(&pattern, file));
+    let files = config::slow_file::list(directory, FILES_MAX + 1, matcher(path));
     let files = files
         .map_err(|e| io::Error::new(e.kind(), format!("cannot read the directory {}: {e}", directory.display())))?;
     if files.len() > FILES_MAX {
@@ -184,16 +186,17 @@ fn matching(path: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Whether `file` matches `path`, which may have a `*` in its last component.
-pub(super) fn is_named(path: &Path, file: &Path) -> bool {
-    let last = |path: &'_ Path| path.file_name().and_then(|name| name.to_str()).map(str::to_owned).unwrap_or_default();
-    let pattern = last(path);
-    let name = last(file);
-    let name_matches = match pattern.split_once('*') {
-        Some((start, end)) => name.len() >= start.len() + end.len() && name.starts_with(start) && name.ends_with(end),
-        None => name == pattern,
-    };
-    name_matches && path.parent() == file.parent()
+/// Returns the test for the files that a path names. Its only wildcard is `*`.
+pub(super) fn matcher(path: &Path) -> impl Fn(&Path) -> bool + use<> {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let literals: Vec<String> = name.split('*').map(globset::escape).collect();
+    let glob = globset::GlobBuilder::new(&literals.join("*")).backslash_escape(false).build();
+    let glob = glob.map(|glob| glob.compile_matcher());
+    let directory = path.parent().map(Path::to_owned);
+    move |file| {
+        let has_name = glob.as_ref().is_ok_and(|glob| glob.is_match(file.file_name().unwrap_or_default()));
+        has_name && file.parent() == directory.as_deref()
+    }
 }
 
 fn read(path: &Path) -> io::Result<Vec<Labels>> {
@@ -215,6 +218,13 @@ fn read(path: &Path) -> io::Result<Vec<Labels>> {
 mod tests {
     use super::*;
     use config::{FakeEnvironment, Request, load};
+
+    #[test]
+    fn a_star_is_the_only_wildcard() {
+        let is_named = matcher(Path::new("/t/*-[a]?-*.json"));
+        let files = ["/t/x-[a]?-y.json", "/t/-[a]?-.json", "/t/x-ab-y.json", "/u/x-[a]?-y.json", "/t/u/x-[a]?-y.json"];
+        assert_eq!(files.map(|file| is_named(Path::new(file))), [true, true, false, false, false]);
+    }
 
     fn files(pattern: &Path) -> FileSdProvider {
         let directory = tempfile::tempdir().expect("failed to create a temporary directory");

@@ -26,7 +26,7 @@ collector:
 ";
 
 const NODE_DIRECTORIES: &str = "directories of the node";
-/// A node agent starts with these capabilities. Any container has them unless it drops them.
+/// A collector pod starts with these capabilities. Any container has them unless it drops them.
 const START_CAPABILITIES: [&str; 4] = ["CHOWN", "SETGID", "SETPCAP", "SETUID"];
 const PROFILER_PRIVILEGES: [&str; 4] = ["hostPID", "BPF", "PERFMON", "SYS_PTRACE"];
 
@@ -168,7 +168,7 @@ pub(super) fn report(conversion: &mut Conversion, part: SourceSection<'_>, old: 
     if let (Some(before), Some(after)) = (&old.replicas, &new.replicas)
         && before != after
     {
-        let what = format!("the replicas change from {before} to {after}");
+        let what = format!("the gateway pods change from {before} to {after}");
         conversion.lost(part, part.at, what, "correct `gateway.replicas` and `gateway.autoscaling`");
     }
 
@@ -186,7 +186,7 @@ pub(super) fn report(conversion: &mut Conversion, part: SourceSection<'_>, old: 
     }
 
     let gained = &new.privileges - &old.privileges;
-    let what = format!("the node agents get privileges that the old pods lacked: {}", listed(&gained));
+    let what = format!("the collector pods get privileges that the old pods lacked: {}", listed(&gained));
     if new.takes_profiles && !old.takes_profiles {
         conversion.lost(part, part.at, what, "set `collector.config.profiles.cpu` to `null`");
     } else if !gained.is_empty() {
@@ -315,12 +315,13 @@ mod tests {
 
         let expected = [
             "the hosts of the Ingress change from a to none",
-            "the node agents get privileges that the old pods lacked: BPF, PERFMON, SYS_PTRACE, \
+            "the collector pods get privileges that the old pods lacked: BPF, PERFMON, SYS_PTRACE, \
                 directories of the node, hostPID",
             "the ports of the Service change from 55680 to 4317",
             "the ports of the receivers change from 4317 to 4317, 4318",
             "the ports on the node change from 4317 to none",
-            "the replicas change from between 1 and 5 (cpu: 0, memory: 80) to between 2 and 6 (cpu: 70, memory: auto)",
+            "the gateway pods change from between 1 and 5 (cpu: 0, memory: 80) to between 2 and 6 (cpu: 70, \
+             memory: auto)",
             "the type of the Service changes from LoadBalancer to ClusterIP",
         ];
         assert_eq!(Vec::from_iter(conversion.report.of(ItemStatus::Lost).map(|item| &item.what)), expected);

@@ -95,7 +95,7 @@ pub(crate) fn convert(conversion: &mut Conversion, start: Position, values: Body
     if let Some(graph) = collector {
         let config = verified(&graph, "collector.config", &mut conversion.report);
         let mut out = Map::default();
-        let what = "each node agent uses up to 4 GiB of its node's disk in `/var/lib/bulkhead`, where it also keeps \
+        let what = "each collector pod uses up to 4 GiB of its node's disk in `/var/lib/bulkhead`, where it also keeps \
             delivered records for six hours";
         let fix = "to change that, set `collector.storage.max` and `collector.config.storage.retain`";
         conversion.costly(Cost::Volume, controller, what, fix);
@@ -191,7 +191,7 @@ fn own_config(mut config: Map, defaults: &[&[&str]]) -> Map {
 
 /// Converts the kind of controller, the number of replicas, and autoscaling.
 fn size(conversion: &mut Conversion, controller: SourceSection<'_>, kind: &str, out: &mut Map) {
-    // The old charts run one replica by default, and ours two.
+    // The old charts run one gateway pod by default, and ours two.
     out.put("replicas", Yaml::word(1));
     conversion.put_number(controller, "replicas", out, "replicas");
     let scaling = controller.below("autoscaling").filter(|_| kind != "daemonset");
@@ -219,8 +219,8 @@ fn size(conversion: &mut Conversion, controller: SourceSection<'_>, kind: &str, 
     out.put("autoscaling", auto);
 }
 
-/// A StatefulSet stops a pod before it starts the new one, so a single replica receives nothing during an upgrade. This
-/// adds a second one if that collects nothing twice, and returns the new number as the comparison words it.
+/// A StatefulSet stops a pod before it starts the new one, so a single gateway pod receives nothing during an upgrade.
+/// This adds a second one if that collects nothing twice, and returns the new number as the comparison words it.
 fn avoid_gap(
     conversion: &mut Conversion,
     controller: SourceSection<'_>,

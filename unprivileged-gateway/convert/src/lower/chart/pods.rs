@@ -81,7 +81,11 @@ fn omit_old_labels(conversion: &mut Conversion, OldValues { whole, controller, .
         if names.iter().any(|name| terms.contains(name)) || labels.entries().any(is_selected) {
             affinity.remove(key);
             let what = format!("`{key}` is not converted, because it selects the old pods");
-            conversion.changed(controller, what, "the chart spreads the replicas over zones and nodes where it can");
+            conversion.changed(
+                controller,
+                what,
+                "the chart spreads the gateway pods over zones and nodes where it can",
+            );
         }
     }
 }

@@ -42,7 +42,7 @@ pub(super) fn of_collector(conversion: &mut Conversion, old: OldValues<'_>, grap
 
     if old.alloy.each("extraPorts").any(|port| port.body.peek("hostPort").is_some()) {
         out.at(&["service"]).put("hostPorts", Yaml::word(true));
-        let what = "a node agent listens on the node's ports, so it starts only when the old DaemonSet is gone";
+        let what = "a collector pod listens on the node's ports, so it starts only when the old DaemonSet is gone";
         conversion.changed(old.alloy, what, "");
     }
 }

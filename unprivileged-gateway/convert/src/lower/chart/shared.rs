@@ -1,9 +1,9 @@
 //! Moves destinations from the workloads to the top-level `send`, where the manual has them.
 //!
-//! The replicas can then deliver for the node agents, which `collector.sendThroughGateway` needs. Invariant: no
+//! The gateway pods can then deliver for the collector pods, which `collector.sendThroughGateway` needs. Invariant: no
 //! destination gets other records than before, with or without that value. If that cannot be assured, a destination
-//! stays with the node agents, and the chart refuses the value. One that only the replicas use stays with them, so that
-//! its credentials are not mounted on every node.
+//! stays with the collector pods, and the chart refuses the value. One that only the gateway pods use stays with them,
+//! so that its credentials are not mounted on every node.
 
 use super::releases::is_enabled;
 use crate::graph::free_name;
@@ -15,9 +15,9 @@ const FOR_OTLP: [&str; 2] = ["line", "attribute_labels"];
 const OTLP_LOGS: [&str; 3] = ["receive.otlp", "logs.journal", "logs.journals"];
 const METRICS: [&str; 3] = ["scrape", "receive.otlp", "receive.remote_write"];
 const PROFILES: [&str; 2] = ["profiles", "receive.otlp"];
-/// Matches the `source` of the logs that a node agent reads on its node.
+/// Matches the `source` of the logs that a collector pod reads on its node.
 const NODE_SOURCES: &str = "pods|files/.*|journal.*";
-/// These variables differ between a node agent and the replica that would deliver for it.
+/// These variables differ between a collector pod and the gateway pod that would deliver for it.
 const POD_VARIABLES: [&str; 4] = ["${K8S_NODE_NAME", "${HOSTNAME", "${POD_NAME", "${POD_IP"];
 const SECRETS: &str = "/etc/bulkhead/secrets/";
 
@@ -57,7 +57,7 @@ fn share(values: &mut Map, shared: &mut Map) {
         let of_gateway = gateway.map(&["send", &kind]).cloned().unwrap_or_default();
         let twin = of_gateway.entries().find(|(_, other)| other.map().is_some_and(|it| is_same(it, &own, ignored)));
         let has_only_logs = kind == "loki" || own.get("signals") == Some(&Yaml::List(vec![Yaml::word("logs")]));
-        // The replicas' other destinations would get the nodes' records too, unless a `where` can tell those apart.
+        // The gateway pods' other destinations would get the nodes' records too, unless a `where` can tell those apart.
         let can_be_limited = has_only_logs && has_only_node_logs;
         let is_unambiguous = can_be_limited || all_have_twins(&of_gateway, collector.at(&["send", &kind]), ignored);
 
@@ -85,16 +85,16 @@ fn share(values: &mut Map, shared: &mut Map) {
     values.at(&["collector"]).put("config", collector);
 }
 
-/// Returns whether the node agents have each destination of the replicas too.
+/// Returns whether the collector pods have each destination of the gateway pods too.
 fn all_have_twins(of_gateway: &Map, of_collector: &Map, ignored: &[&str]) -> bool {
     let others = || of_collector.entries().filter_map(|(_, other)| other.map());
     of_gateway.entries().filter_map(|(_, one)| one.map()).all(|one| others().any(|other| is_same(one, other, ignored)))
 }
 
-/// Keeps the replicas' own records from a destination. Returns false if its `where` does not allow that.
+/// Keeps the gateway pods' own records from a destination. Returns false if its `where` does not allow that.
 fn limit_to_nodes(destination: &mut Map) -> bool {
     match destination.map(&["where"]).and_then(|conditions| conditions.get("source")) {
-        // It names sources of the node agents already, unless it only excludes some.
+        // It names sources of the collector pods already, unless it only excludes some.
         Some(sources) => sources.map().is_none(),
         None => {
             destination.at(&["where"]).put("source", Yaml::text(NODE_SOURCES));

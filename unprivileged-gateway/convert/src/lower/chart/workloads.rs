@@ -10,19 +10,18 @@ use crate::yaml_output::{Map, Yaml};
 
 /// Returns the signal of a source that its old workload cannot run, and the sentence that reports its move.
 fn must_move(source: &Source, was_daemon_set: bool, is_clustered: bool) -> Option<(Signal, &'static str)> {
-    const DIVIDED: &str = "clustered targets are scraped by the replicas, because node agents do not divide targets";
+    const DIVIDED: &str =
+        "clustered targets are scraped by the gateway pods, because collector pods do not divide targets";
     let keys = &source.section.keys;
     let is_divided = |job: &Map| is_clustered && job.get("clustered") != Some(&Yaml::word(false));
 
     match (source.id.kind, was_daemon_set) {
         (SourceKind::Pods, false) => {
-            Some((Signal::Logs, "the logs of pods are read from their files, by the node agents"))
+            Some((Signal::Logs, "the logs of pods are read from their files, by the collector pods"))
         }
-        (SourceKind::CpuProfiles, false) => Some((Signal::Profiles, "profiles are taken by the node agents")),
+        (SourceKind::CpuProfiles, false) => Some((Signal::Profiles, "profiles are taken by the collector pods")),
         (_, false) | (SourceKind::Host | SourceKind::Containers | SourceKind::Own, _) => None,
-        (SourceKind::Events, _) => {
-            Some((Signal::Logs, "the events are read by the gateway, in which one replica reads them"))
-        }
+        (SourceKind::Events, _) => Some((Signal::Logs, "the events are read by one of the gateway pods")),
         (SourceKind::PulledProfiles, _) => {
             let sections = ["kubernetes", "static"].into_iter().filter_map(|section| keys.map(&[section]));
             let mut jobs = sections.flat_map(Map::entries).filter_map(|(_, job)| job.map());

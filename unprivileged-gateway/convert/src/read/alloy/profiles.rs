@@ -263,8 +263,8 @@ pub(super) fn ebpf(alloy: &mut AlloyConversion<'_>, at: usize) {
             part,
             part.at,
             "off-CPU sampling is not enabled by the conversion",
-            "see docs/guides/collecting-profiles.md for how to enable it, or pull mutex and block profiles from programs \
-             that serve them",
+            "see docs/guides/collecting-profiles.md for how to enable it, or pull mutex and block profiles from \
+             programs that serve them",
         );
     }
     let irrelevant = [

@@ -237,7 +237,7 @@ fn an_error_of_protocol_2_says_whether_the_rest_is_stored() {
 fn in_words(effect: Effect) -> (&'static str, String) {
     match effect {
         Effect::Confirmed => ("sent by the elected replica", "counts the request as sent".into()),
-        Effect::Named => ("stored", "handles [the named entries](backends.md#loki)".into()),
+        Effect::Named => ("stored", "handles [the named entries](../guides/backends.md#loki)".into()),
         Effect::Invalid(_, Invalid { cause: retry::Cause::Extras, .. }) => {
             ("may be stored", "resends only the samples".into())
         }

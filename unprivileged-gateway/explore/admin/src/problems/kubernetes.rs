@@ -16,7 +16,7 @@ pub(super) fn observe(api: &KubernetesSnapshot, pods: &PodIndex, config: &Config
         observed.add(finding.after(RESTART));
     }
 
-    // The replicas know every pod too, but leave each to its node agent.
+    // The replicas know every pod too, but leave each to its collector pod.
     if config.collectors.is_some() {
         return;
     }

@@ -30,7 +30,7 @@ parameters!(
     }
 
     pub struct ProblemsParameters {
-        /// `node` omits the other members, the node agents and the edges.
+        /// `node` omits the other members, the collector pods and the edges.
         pub scope: Option<Scope>,
     }
 

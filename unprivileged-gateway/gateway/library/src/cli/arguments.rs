@@ -151,7 +151,7 @@ pub(super) struct TargetsArgs {
 
 #[derive(Args, Clone, Debug, PartialEq, Eq)]
 pub struct ScopeArgs {
-    /// Show only this gateway, and not the other members, node agents and edges.
+    /// Show only this gateway, and not the other members, collector pods and edges.
     #[arg(long, env = "BULKHEAD_LOCAL", hide_env_values = true, value_parser = clap::builder::FalseyValueParser::new())]
     pub local: bool,
 }

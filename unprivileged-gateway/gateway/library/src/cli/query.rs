@@ -71,7 +71,7 @@ pub struct Selection {
     pub service: Option<String>,
     #[command(flatten)]
     pub range: TimeRange,
-    /// Search only this gateway, and not the other members, node agents and edges.
+    /// Search only this gateway, and not the other members, collector pods and edges.
     #[arg(long, env = "BULKHEAD_LOCAL", hide_env_values = true, value_parser = FalseyValueParser::new())]
     pub local: bool,
 }

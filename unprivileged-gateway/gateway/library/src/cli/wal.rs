@@ -43,7 +43,7 @@ pub enum WalCommand {
         /// Signal whose records are deleted.
         #[arg(value_name = "SIGNAL", value_parser = ["logs", "traces", "metrics", "profiles"])]
         signal: String,
-        /// Also do it on the other members of the cluster, on the node agents, and on their edges.
+        /// Also do it on the other members of the cluster, on the collector pods, and on their edges.
         #[arg(long, env = "BULKHEAD_ALL_NODES", hide_env_values = true)]
         all_nodes: bool,
         /// Confirm the deletion.
@@ -55,7 +55,7 @@ pub enum WalCommand {
         /// Destination as shown by `gateway wal stats`, such as loki/logs.
         #[arg(value_name = "KIND/NAME", value_parser = kind_and_name)]
         destination: String,
-        /// Also do it on the other members of the cluster, on the node agents, and on their edges.
+        /// Also do it on the other members of the cluster, on the collector pods, and on their edges.
         #[arg(long, env = "BULKHEAD_ALL_NODES", hide_env_values = true)]
         all_nodes: bool,
     },

@@ -8,7 +8,7 @@ use crate::validate::join;
 use crate::{HttpSdJob, Relabel, Role, RoleObjects, Scheme, Scrape, ScrapeSettings, TargetAccess};
 use metrics::relabel::Rules;
 use model::names::Names;
-use std::path::Path;
+
 use std::time::Duration;
 
 /// The range of every interval below `scrape`.
@@ -53,17 +53,14 @@ pub(super) fn jobs(scrape: &Scrape, checker: &mut Checker<'_>) {
             if file.to_string_lossy().replace("${", "").contains(['{', '[', '?']) {
                 let path = format!("{path}.paths.{at}");
                 let message = format!("`{path}` has `{{`, `[` or `?`, which match only themselves");
-                checker.warning(&path, message, "the only wildcard is one `*` in the file name; list several paths");
+                checker.warning(&path, message, "the only wildcard is `*` in the file name; list several paths");
             }
-            let stars = |part: &Path| part.to_string_lossy().matches('*').count();
-            let all = stars(file);
-            let last = file.file_name().map_or(0, |last| stars(Path::new(last)));
-            if all > 1 || all != last {
+            if file.parent().is_some_and(|directory| directory.to_string_lossy().contains('*')) {
                 let message = format!("`{path}.paths.{at}` has an unsupported `*`");
                 checker.error(
                     &format!("{path}.paths.{at}"),
                     message,
-                    "use at most one `*`, and only in the file name, as in targets/*.yaml",
+                    "use `*` only in the file name, as in targets/*.yaml",
                 );
             }
         }

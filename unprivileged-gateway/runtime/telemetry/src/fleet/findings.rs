@@ -7,7 +7,7 @@ use crate::problems::{Counted, Finding, Kind, Moment, Observations, Tally};
 use api::{FleetNode, NodeState};
 use std::collections::BTreeSet;
 
-const FIND_AGENT: &str = "Find out why the node agent on this node does not run, or cannot reach the replicas.";
+const FIND_AGENT: &str = "Find out why the collector pod on this node does not run, or cannot reach the gateway pods.";
 const FIND_EDGE: &str = "Check the edge's power and network, or remove it with `gateway edges remove`.";
 
 impl Fleet {
@@ -24,7 +24,7 @@ impl Fleet {
         }
 
         for name in self.unheard(now.at) {
-            let finding = Finding::new(Kind::NodeSilent, &name, "no node agent has reported from it", FIND_AGENT);
+            let finding = Finding::new(Kind::NodeSilent, &name, "no collector pod has reported from it", FIND_AGENT);
             observed.add(finding.on_node(&name));
         }
         for name in self.claimed_twice.lock().iter() {

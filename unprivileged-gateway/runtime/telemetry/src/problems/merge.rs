@@ -29,7 +29,7 @@ impl Counted {
             Counted::Containers => ("containers", "logs of", "container"),
             Counted::Monitors => ("monitors", "targets of", "monitor"),
             Counted::AnnotatedPods => ("annotated_pods", "targets of", "annotated pod"),
-            Counted::Nodes => ("nodes", "node agents on", "node"),
+            Counted::Nodes => ("nodes", "collector pods on", "node"),
         }
     }
 

@@ -53,9 +53,9 @@ pub(crate) fn for_logs(
 ) {
     let (namespaces, mut all) = discovery(conversion, found);
     report_unattached(conversion, found, rules);
-    let losses = conversion.report.losses_reported;
-    let mut own = copied(conversion, rules, reader == Reader::Files);
-    if conversion.report.losses_reported == losses {
+    let ConvertedRules { rules: mut own, is_complete } = convert_rules(conversion, rules, reader == Reader::Files);
+    // The comparison would report a lost rule again.
+    if is_complete {
         if reader == Reader::Files && compare::path_misses_static_pods(conversion, rules) {
             own.insert(0, without_static_pods());
             let what = "a new rule drops static pods, such as etcd, because the old `__path__` did not find their logs";
@@ -94,7 +94,7 @@ pub(crate) fn for_profiles(
     // Processes outside of pods have no namespace.
     let regex = namespaces.first().map_or(".+", |test| &test.regex);
     let in_namespaces = relabel::filter(true, &["__meta_kubernetes_namespace"], regex);
-    [vec![in_namespaces], selected, copied(conversion, rules, false)].concat()
+    [vec![in_namespaces], selected, convert_rules(conversion, rules, false).rules].concat()
 }
 
 /// Reports the rules that read metadata of a node or a namespace which the old discovery has not provided.
@@ -116,8 +116,14 @@ fn report_unattached(conversion: &mut Conversion, found: SourceSection<'_>, rule
     }
 }
 
+struct ConvertedRules {
+    rules: Vec<Yaml>,
+    /// Whether no rule was reported as lost.
+    is_complete: bool,
+}
+
 /// With `needs_path`, the old program has read only the containers for which the rules wrote a path.
-fn copied(conversion: &mut Conversion, parts: &[SourceSection<'_>], needs_path: bool) -> Vec<Yaml> {
+fn convert_rules(conversion: &mut Conversion, parts: &[SourceSection<'_>], needs_path: bool) -> ConvertedRules {
     let rules: Vec<Option<Rule>> = parts.iter().map(|part| Rule::outline(part.body)).collect();
     let known: Vec<&Rule> = rules.iter().flatten().collect();
     let mut selects_by_path = needs_path && may_lack_path(&known);
@@ -127,22 +133,26 @@ fn copied(conversion: &mut Conversion, parts: &[SourceSection<'_>], needs_path: 
     unread.retain(|label| known.iter().all(|rule| rule.sources.iter().all(|name| name != label)));
 
     let mut out = Vec::new();
+    let mut is_complete = true;
     for (part, rule) in parts.iter().zip(&rules) {
         if let Some(what) = rule.as_ref().and_then(difference) {
             conversion.changed(*part, what, "check that this is wanted");
         }
 
-        let losses = conversion.report.losses_reported;
+        let mut is_lost = false;
         if let Some((what, fix)) = rule.as_ref().and_then(loss) {
             relabel::mark_read(*part);
             conversion.lost(*part, part.at, what, fix);
+            is_lost = true;
         } else if rule.as_ref().is_some_and(|rule| keeps_own_node(rule) || unread.contains(&rule.target.as_str())) {
             relabel::mark_read(*part);
+        } else if let Some(converted) = relabel::rule(conversion, *part) {
+            out.push(converted);
         } else {
-            out.extend(relabel::rule(conversion, *part));
+            is_lost = true;
         }
 
-        let is_lost = conversion.report.losses_reported > losses;
+        is_complete &= !is_lost;
         if is_lost && selects_by_path && rule.as_ref().is_none_or(|rule| of_path.contains(rule.target.as_str())) {
             selects_by_path = false;
             let what = "without this rule, containers that had no `__path__` are read too";
@@ -152,12 +162,13 @@ fn copied(conversion: &mut Conversion, parts: &[SourceSection<'_>], needs_path: 
 
     const ID: &str = "__meta_kubernetes_pod_container_id";
     if selects_by_path && of_path.contains(ID) {
-        // A container writes its first lines before its pod has its ID.
+        // A container writes its first lines before its pod has its ID. The two values are joined by `;`, so this drops
+        // only the containers that have an ID and still no path.
         out.push(relabel::filter(false, &[PATH, ID], ";.+"));
     } else if selects_by_path {
         out.push(relabel::filter(true, &[PATH], ".+"));
     }
-    out
+    ConvertedRules { rules: out, is_complete }
 }
 
 /// Whether rules write a path, but not for every container.

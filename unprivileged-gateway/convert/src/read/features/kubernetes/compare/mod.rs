@@ -220,12 +220,8 @@ fn applied(rules: &Rules, before: &LabelSet) -> Option<LabelSet> {
 
 /// `*` stays within a directory, and `**` does not.
 fn matches_glob(pattern: &str, path: &str) -> bool {
-    // Escape everything, and then translate the wildcards, the `{a,b}` and the `[a-z]` into a regular expression.
-    let expression = regex_syntax::escape(&pattern.replace("//", "/"));
-    let expression = expression.replace(r"/\*\*/", "/(?:.*/)?").replace(r"\*", "[^/]*").replace(r"\?", "[^/]");
-    let expression = expression.replace(r"\{", "(?:").replace(',', "|").replace(r"\}", ")");
-    let expression = expression.replace(r"\[!", "[^").replace(r"\[", "[").replace(r"\]", "]").replace(r"\-", "-");
-    model::pattern::Pattern::new(&expression, &mut Default::default()).is_ok_and(|pattern| pattern.is_match(path))
+    let glob = globset::GlobBuilder::new(&pattern.replace("//", "/")).literal_separator(true).build();
+    glob.is_ok_and(|glob| glob.compile_matcher().is_match(path))
 }
 
 /// Returns the text with [`VARIABLE`] in place of each variable.
