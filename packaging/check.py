@@ -36,6 +36,7 @@ etc/bulkhead/gateway.yaml etc/bulkhead/probe.yaml usr/bin/gateway usr/bin/probe
 usr/lib/systemd/system/bulkhead-gateway.service usr/lib/systemd/system/bulkhead-probe.service
 usr/lib/systemd/system/bulkhead-probe.socket usr/lib/systemd/system/bulkhead-probe-containers.service
 usr/lib/sysctl.d/60-bulkhead.conf usr/lib/sysusers.d/bulkhead.conf
+usr/share/doc/bulkhead/docs/README.md usr/share/doc/bulkhead/docs/guides/converting.md
 usr/share/doc/bulkhead/README.md usr/share/doc/bulkhead/changelog.gz usr/share/doc/bulkhead/copyright
 usr/share/doc/bulkhead/NOTICES.gz
 usr/share/bash-completion/completions/gateway usr/share/fish/vendor_completions.d/gateway.fish
