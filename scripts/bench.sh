@@ -27,6 +27,7 @@ rotel() {
 
 # Compiling takes minutes, so a program is skipped if none of the selected scenarios uses it.
 lanes=$(sed -nE 's/.*--lanes[ =]([^ ]+).*/\1/p' <<<"$*")
+[[ " $* " != *" --help "* ]] || exec python3 -B unprivileged-gateway/tests/benches/bench.py --help
 # used_by VARIABLE PATTERN: empties VARIABLE unless it is set, or a selected scenario matches PATTERN.
 used_by() {
     [ -z "$lanes" ] || [ -n "${!1+set}" ] || grep -qxE "$2" <<<"${lanes//,/$'\n'}" || export "$1="

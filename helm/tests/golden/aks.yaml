@@ -15,7 +15,7 @@ To list what is not collected or delivered:
 To list the cluster's members through the same port-forward:
     curl -s http://localhost:12345/api/v0/web/peers
 
-The node agents read the nodes' logs and processes, which requires the Pod Security level `privileged`:
+The collector pods read the nodes' logs and processes, which requires the Pod Security level `privileged`:
     kubectl label namespace telemetry pod-security.kubernetes.io/enforce=privileged --overwrite
 If a node cannot be profiled, its probe logs the reason:
     kubectl -n telemetry logs -l app.kubernetes.io/instance=bulkhead,app.kubernetes.io/component=collector -c probe --prefix --tail=-1
@@ -31,7 +31,7 @@ The identity 00000000-0000-0000-0000-000000000000 needs a federated credential f
 No alert is installed, so nobody is notified when collection fails or records are lost. With the Prometheus Operator, set
 rules.enabled=true. Otherwise add the chart's file files/rules/bulkhead.yaml to the rules of your Prometheus.
 
-global.imageRegistry is not set, so the nodes must already have bulkhead-gateway:0.6.0 and bulkhead-probe:0.6.0.
+global.imageRegistry is not set, so the nodes must already have bulkhead-gateway:0.7.0 and bulkhead-probe:0.7.0.
 ---
 # templates/check.yaml
 apiVersion: v1
@@ -43,9 +43,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: check
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-weight: "-1"
@@ -218,9 +218,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: check
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -233,9 +233,9 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: check
-        app.kubernetes.io/version: "0.6.0"
+        app.kubernetes.io/version: "0.7.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.6.0
+        helm.sh/chart: bulkhead-0.7.0
     spec:
       restartPolicy: Never
       automountServiceAccountToken: false
@@ -252,7 +252,7 @@ spec:
           value: telemetry
       containers:
         - name: gateway
-          image: bulkhead-gateway:0.6.0
+          image: bulkhead-gateway:0.7.0
           imagePullPolicy: IfNotPresent
           args: [ check, --offline, -c, /etc/bulkhead/config ]
           env:
@@ -278,7 +278,7 @@ spec:
           volumeMounts:
             - { name: gateway, mountPath: /etc/bulkhead/config, readOnly: true }
         - name: collector
-          image: bulkhead-gateway:0.6.0
+          image: bulkhead-gateway:0.7.0
           imagePullPolicy: IfNotPresent
           args: [ check, --offline, -c, /etc/bulkhead/config ]
           env:
@@ -323,9 +323,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 data:
   10-chart.yaml: |
     fleet:
@@ -390,9 +390,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
   annotations:
     azure.workload.identity/client-id: 00000000-0000-0000-0000-000000000000
 ---
@@ -404,9 +404,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 rules:
   - { apiGroups: [ "" ], resources: [ namespaces, nodes, pods ], verbs: [ list, watch ] }
 ---
@@ -418,9 +418,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "telemetry:bulkhead-collector" }
 subjects: [ { kind: ServiceAccount, name: bulkhead-collector, namespace: telemetry } ]
 ---
@@ -433,9 +433,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 spec:
   podSelector:
     matchLabels:
@@ -456,9 +456,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 spec:
   selector:
     matchLabels:
@@ -473,9 +473,9 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: collector
-        app.kubernetes.io/version: "0.6.0"
+        app.kubernetes.io/version: "0.7.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.6.0
+        helm.sh/chart: bulkhead-0.7.0
         azure.workload.identity/use: "true"
       annotations:
         checksum/config: 97e88a85b7ad2197150acffbc024dd6a29d62441d6fe3e72a83dd46690a6ef1a
@@ -509,7 +509,7 @@ spec:
       initContainers:
         # Host directories belong to root, so this container gives the probe and the gateway one directory each.
         - name: prepare
-          image: bulkhead-probe:0.6.0
+          image: bulkhead-probe:0.7.0
           imagePullPolicy: IfNotPresent
           args:
             - prepare
@@ -529,7 +529,7 @@ spec:
             - { name: perf-event-paranoid, mountPath: /node/perf_event_paranoid }
       containers:
         - name: probe
-          image: bulkhead-probe:0.6.0
+          image: bulkhead-probe:0.7.0
           imagePullPolicy: IfNotPresent
           args:
             - run
@@ -564,7 +564,7 @@ spec:
             - { name: state, mountPath: /var/lib/bulkhead-probe, subPath: probe }
             - { name: pod-logs, mountPath: /var/log/pods, readOnly: true }
         - name: gateway
-          image: bulkhead-gateway:0.6.0
+          image: bulkhead-gateway:0.7.0
           imagePullPolicy: IfNotPresent
           args: [ run, -c, /etc/bulkhead/config ]
           env:
@@ -653,9 +653,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
   annotations:
     azure.workload.identity/client-id: 00000000-0000-0000-0000-000000000000
 ---
@@ -667,9 +667,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 rules:
   - { apiGroups: [ "" ], resources: [ namespaces, nodes, pods ], verbs: [ list, watch ] }
   - { apiGroups: [ "" ], resources: [ nodes/metrics ], verbs: [ get ] }
@@ -683,9 +683,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "telemetry:bulkhead" }
 subjects: [ { kind: ServiceAccount, name: bulkhead, namespace: telemetry } ]
 ---
@@ -698,9 +698,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 rules:
   # Replicas find each other through the API, which knows a new address before the DNS cache does.
   - { apiGroups: [ "" ], resources: [ pods ], verbs: [ list ] }
@@ -716,9 +716,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: bulkhead }
 subjects: [ { kind: ServiceAccount, name: bulkhead, namespace: telemetry } ]
 ---
@@ -732,9 +732,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 data:
   10-chart.yaml: |
     cluster:
@@ -851,9 +851,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 spec:
   podSelector:
     matchLabels:
@@ -920,9 +920,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 spec:
   parentRefs:
     - name: internal
@@ -941,9 +941,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
   annotations:
     # An upgrade creates this object before it deletes the chart's own autoscaler, which KEDA's webhook would reject.
     validations.keda.sh/hpa-ownership: "false"
@@ -978,9 +978,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 spec:
   minAvailable: 1
   # A replica that is not ready must not block the upgrade of its node.
@@ -1001,9 +1001,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
   annotations:
     service.beta.kubernetes.io/azure-load-balancer-internal: "true"
     service.beta.kubernetes.io/port_4318_health-probe_protocol: Tcp
@@ -1028,9 +1028,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 spec:
   selector:
     app.kubernetes.io/name: bulkhead
@@ -1049,9 +1049,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -1074,9 +1074,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 spec:
   selector:
     matchLabels:
@@ -1100,9 +1100,9 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: gateway
-        app.kubernetes.io/version: "0.6.0"
+        app.kubernetes.io/version: "0.7.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.6.0
+        helm.sh/chart: bulkhead-0.7.0
         azure.workload.identity/use: "true"
       annotations:
         checksum/config: 0817027b7d334cce44f44c8610aba14785ef79324cef5ccd95dc14bb10dc5724
@@ -1136,7 +1136,7 @@ spec:
           whenUnsatisfiable: DoNotSchedule
       containers:
         - name: gateway
-          image: bulkhead-gateway:0.6.0
+          image: bulkhead-gateway:0.7.0
           imagePullPolicy: IfNotPresent
           args: [ run, -c, /etc/bulkhead/config ]
           env:
@@ -1210,9 +1210,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: monitoring
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 spec:
   selector:
     matchLabels:
@@ -1234,9 +1234,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: monitoring
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 spec:
   selector:
     matchLabels:

@@ -20,7 +20,7 @@ No destination is configured in `send`. Received data is shown in the web UI for
 No alert is installed, so nobody is notified when collection fails or records are lost. With the Prometheus Operator, set
 rules.enabled=true. Otherwise add the chart's file files/rules/bulkhead.yaml to the rules of your Prometheus.
 
-global.imageRegistry is not set, so the nodes must already have bulkhead-gateway:0.6.0.
+global.imageRegistry is not set, so the nodes must already have bulkhead-gateway:0.7.0.
 ---
 # templates/check.yaml
 apiVersion: v1
@@ -32,9 +32,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: check
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-weight: "-1"
@@ -92,9 +92,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: check
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -107,9 +107,9 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: check
-        app.kubernetes.io/version: "0.6.0"
+        app.kubernetes.io/version: "0.7.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.6.0
+        helm.sh/chart: bulkhead-0.7.0
     spec:
       restartPolicy: Never
       automountServiceAccountToken: false
@@ -123,7 +123,7 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: gateway
-          image: bulkhead-gateway:0.6.0
+          image: bulkhead-gateway:0.7.0
           imagePullPolicy: IfNotPresent
           args: [ check, --offline, -c, /etc/bulkhead/config ]
           env:
@@ -164,9 +164,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
   annotations:
     azure.workload.identity/client-id: 00000000-0000-0000-0000-000000000000
 ---
@@ -178,9 +178,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 rules:
   - { apiGroups: [ "" ], resources: [ pods ], verbs: [ list, watch ] }
 ---
@@ -192,9 +192,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "telemetry:bulkhead" }
 subjects: [ { kind: ServiceAccount, name: bulkhead, namespace: telemetry } ]
 ---
@@ -207,9 +207,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 rules:
   # Replicas find each other through the API, which knows a new address before the DNS cache does.
   - { apiGroups: [ "" ], resources: [ pods ], verbs: [ list ] }
@@ -223,9 +223,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: bulkhead }
 subjects: [ { kind: ServiceAccount, name: bulkhead, namespace: telemetry } ]
 ---
@@ -239,9 +239,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 data:
   10-chart.yaml: |
     cluster:
@@ -296,9 +296,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 spec:
   podSelector:
     matchLabels:
@@ -356,9 +356,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 spec:
   ingressClassName: nginx
   tls: [ { hosts: [ telemetry.example.org ], secretName: telemetry-tls } ]
@@ -380,9 +380,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 spec:
   scaleTargetRef: { apiVersion: apps/v1, kind: Deployment, name: bulkhead }
   minReplicas: 3
@@ -405,9 +405,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 spec:
   maxUnavailable: 1
   # A replica that is not ready must not block the upgrade of its node.
@@ -428,9 +428,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 spec:
   type: ClusterIP
   selector:
@@ -452,9 +452,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -477,9 +477,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 spec:
   selector:
     matchLabels:
@@ -494,9 +494,9 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: gateway
-        app.kubernetes.io/version: "0.6.0"
+        app.kubernetes.io/version: "0.7.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.6.0
+        helm.sh/chart: bulkhead-0.7.0
         azure.workload.identity/use: "true"
       annotations:
         checksum/config: aaf238ab7c83f9105ff92cfd8ef5cd1cd0589051f9e4fff64e051d23e10b1826
@@ -537,7 +537,7 @@ spec:
           matchLabelKeys: [ pod-template-hash ]
       containers:
         - name: gateway
-          image: bulkhead-gateway:0.6.0
+          image: bulkhead-gateway:0.7.0
           imagePullPolicy: IfNotPresent
           args: [ run, -c, /etc/bulkhead/config ]
           env:

@@ -12,15 +12,15 @@ page-token, and set existingSecret to its name.
 To list what is not collected or delivered:
     kubectl -n telemetry exec svc/bulkhead -- gateway problems
 
-Clustering is disabled. Each replica scrapes all targets, and a replica that leaves does not hand over its backlog.
-OTLP deltas need clustering or a single replica, because the replicas would write their sums to the same series.
+Clustering is disabled. Each gateway pod scrapes all targets, and a gateway pod that leaves does not hand over its backlog.
+OTLP deltas need clustering or a single gateway pod, because the gateway pods would write their sums to the same series.
 
 No destination is configured in `send`. Received data is shown in the web UI for a few minutes, but is not forwarded.
 
 No alert is installed, so nobody is notified when collection fails or records are lost. With the Prometheus Operator, set
 rules.enabled=true. Otherwise add the chart's file files/rules/bulkhead.yaml to the rules of your Prometheus.
 
-global.imageRegistry is not set, so the nodes must already have bulkhead-gateway:0.6.0.
+global.imageRegistry is not set, so the nodes must already have bulkhead-gateway:0.7.0.
 ---
 # templates/check.yaml
 apiVersion: v1
@@ -32,9 +32,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: check
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-weight: "-1"
@@ -88,9 +88,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: check
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -103,9 +103,9 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: check
-        app.kubernetes.io/version: "0.6.0"
+        app.kubernetes.io/version: "0.7.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.6.0
+        helm.sh/chart: bulkhead-0.7.0
     spec:
       restartPolicy: Never
       automountServiceAccountToken: false
@@ -117,7 +117,7 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: gateway
-          image: bulkhead-gateway:0.6.0
+          image: bulkhead-gateway:0.7.0
           imagePullPolicy: IfNotPresent
           args: [ check, --offline, -c, /etc/bulkhead/config ]
           env:
@@ -168,9 +168,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -180,9 +180,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 rules:
   - { apiGroups: [ "" ], resources: [ endpoints, namespaces, nodes, pods, services ], verbs: [ list, watch ] }
   - { apiGroups: [ "discovery.k8s.io" ], resources: [ endpointslices ], verbs: [ list, watch ] }
@@ -201,9 +201,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "telemetry:bulkhead" }
 subjects: [ { kind: ServiceAccount, name: bulkhead, namespace: telemetry } ]
 ---
@@ -217,9 +217,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 data:
   10-chart.yaml: |
     http:
@@ -270,9 +270,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 spec:
   type: ClusterIP
   selector:
@@ -294,9 +294,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -315,9 +315,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 spec:
   replicas: 1
   selector:
@@ -334,9 +334,9 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: gateway
-        app.kubernetes.io/version: "0.6.0"
+        app.kubernetes.io/version: "0.7.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.6.0
+        helm.sh/chart: bulkhead-0.7.0
       annotations:
         checksum/config: 62f833126939028d4317ef62c08955ade123742e40be5688819c01e32c4207c0
         bulkhead/forwarder: "true"
@@ -355,7 +355,7 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: gateway
-          image: bulkhead-gateway:0.6.0
+          image: bulkhead-gateway:0.7.0
           imagePullPolicy: IfNotPresent
           args: [ run, -c, /etc/bulkhead/config ]
           env:

@@ -15,7 +15,7 @@ To list what is not collected or delivered:
 To list the cluster's members through the same port-forward:
     curl -s http://localhost:12345/api/v0/web/peers
 
-The node agents read the nodes' logs and processes, which requires the Pod Security level `privileged`:
+The collector pods read the nodes' logs and processes, which requires the Pod Security level `privileged`:
     kubectl label namespace telemetry pod-security.kubernetes.io/enforce=privileged --overwrite
 If a node cannot be profiled, its probe logs the reason:
     kubectl -n telemetry logs -l app.kubernetes.io/instance=bulkhead,app.kubernetes.io/component=collector -c probe --prefix --tail=-1
@@ -37,9 +37,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: check
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-weight: "-1"
@@ -222,9 +222,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: check
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -237,9 +237,9 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: check
-        app.kubernetes.io/version: "0.6.0"
+        app.kubernetes.io/version: "0.7.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.6.0
+        helm.sh/chart: bulkhead-0.7.0
     spec:
       restartPolicy: Never
       automountServiceAccountToken: false
@@ -251,7 +251,7 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: gateway
-          image: example.azurecr.io/bulkhead-gateway:0.6.0
+          image: example.azurecr.io/bulkhead-gateway:0.7.0
           imagePullPolicy: IfNotPresent
           args: [ check, --offline, -c, /etc/bulkhead/config ]
           env:
@@ -277,7 +277,7 @@ spec:
           volumeMounts:
             - { name: gateway, mountPath: /etc/bulkhead/config, readOnly: true }
         - name: collector
-          image: example.azurecr.io/bulkhead-gateway:0.6.0
+          image: example.azurecr.io/bulkhead-gateway:0.7.0
           imagePullPolicy: IfNotPresent
           args: [ check, --offline, -c, /etc/bulkhead/config ]
           env:
@@ -322,9 +322,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 data:
   10-chart.yaml: |
     fleet:
@@ -385,9 +385,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -397,9 +397,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 rules:
   - { apiGroups: [ "" ], resources: [ pods ], verbs: [ list, watch ] }
 ---
@@ -411,9 +411,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "telemetry:bulkhead-collector" }
 subjects: [ { kind: ServiceAccount, name: bulkhead-collector, namespace: telemetry } ]
 ---
@@ -426,9 +426,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 spec:
   podSelector:
     matchLabels:
@@ -449,9 +449,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 spec:
   selector:
     matchLabels:
@@ -466,9 +466,9 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: collector
-        app.kubernetes.io/version: "0.6.0"
+        app.kubernetes.io/version: "0.7.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.6.0
+        helm.sh/chart: bulkhead-0.7.0
       annotations:
         checksum/config: ccd6783000a08bae811c7687053385da763716456399d8f5a0655ad8343aae8a
         bulkhead/forwarder: "true"
@@ -500,7 +500,7 @@ spec:
       initContainers:
         # Host directories belong to root, so this container gives the probe and the gateway one directory each.
         - name: prepare
-          image: example.azurecr.io/bulkhead-probe:0.6.0
+          image: example.azurecr.io/bulkhead-probe:0.7.0
           imagePullPolicy: IfNotPresent
           args:
             - prepare
@@ -520,7 +520,7 @@ spec:
             - { name: perf-event-paranoid, mountPath: /node/perf_event_paranoid }
       containers:
         - name: probe
-          image: example.azurecr.io/bulkhead-probe:0.6.0
+          image: example.azurecr.io/bulkhead-probe:0.7.0
           imagePullPolicy: IfNotPresent
           args:
             - run
@@ -555,7 +555,7 @@ spec:
             - { name: state, mountPath: /var/lib/bulkhead-probe, subPath: probe }
             - { name: pod-logs, mountPath: /var/log/pods, readOnly: true }
         - name: gateway
-          image: example.azurecr.io/bulkhead-gateway:0.6.0
+          image: example.azurecr.io/bulkhead-gateway:0.7.0
           imagePullPolicy: IfNotPresent
           args: [ run, -c, /etc/bulkhead/config ]
           env:
@@ -645,9 +645,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 spec:
   podSelector:
     matchLabels:
@@ -674,9 +674,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 spec:
   podSelector:
     matchLabels:
@@ -699,9 +699,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -711,9 +711,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 rules:
   - { apiGroups: [ "" ], resources: [ events, nodes, pods ], verbs: [ list, watch ] }
   - { apiGroups: [ "" ], resources: [ nodes/metrics ], verbs: [ get ] }
@@ -727,9 +727,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "telemetry:bulkhead" }
 subjects: [ { kind: ServiceAccount, name: bulkhead, namespace: telemetry } ]
 ---
@@ -742,9 +742,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 rules:
   # Replicas find each other through the API, which knows a new address before the DNS cache does.
   - { apiGroups: [ "" ], resources: [ pods ], verbs: [ list ] }
@@ -760,9 +760,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: bulkhead }
 subjects: [ { kind: ServiceAccount, name: bulkhead, namespace: telemetry } ]
 ---
@@ -775,9 +775,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 rules:
   # The replica that holds this Lease reads the events. RBAC cannot limit `create` to a name.
   - { apiGroups: [ coordination.k8s.io ], resources: [ leases ], verbs: [ create ] }
@@ -792,9 +792,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: bulkhead-events }
 subjects: [ { kind: ServiceAccount, name: bulkhead, namespace: telemetry } ]
 ---
@@ -808,9 +808,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 data:
   10-chart.yaml: |
     cluster:
@@ -941,9 +941,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 spec:
   podSelector:
     matchLabels:
@@ -998,9 +998,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 spec:
   scaleTargetRef: { apiVersion: apps/v1, kind: StatefulSet, name: bulkhead }
   minReplicas: 2
@@ -1025,9 +1025,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 spec:
   maxUnavailable: 1
   # A replica that is not ready must not block the upgrade of its node.
@@ -1048,9 +1048,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 spec:
   type: ClusterIP
   selector:
@@ -1072,9 +1072,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -1098,9 +1098,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.6.0"
+    app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.6.0
+    helm.sh/chart: bulkhead-0.7.0
 spec:
   selector:
     matchLabels:
@@ -1123,9 +1123,9 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: gateway
-        app.kubernetes.io/version: "0.6.0"
+        app.kubernetes.io/version: "0.7.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.6.0
+        helm.sh/chart: bulkhead-0.7.0
       annotations:
         checksum/config: 9e8966a56e7b63877c8dc7ddb29ddec59bd653f9a710d10f87b320f2159edb68
         bulkhead/forwarder: "true"
@@ -1161,7 +1161,7 @@ spec:
               app.kubernetes.io/component: gateway
       containers:
         - name: gateway
-          image: example.azurecr.io/bulkhead-gateway:0.6.0
+          image: example.azurecr.io/bulkhead-gateway:0.7.0
           imagePullPolicy: IfNotPresent
           args: [ run, -c, /etc/bulkhead/config ]
           env:

@@ -279,5 +279,5 @@ fn a_daemon_set_that_only_reads_events_becomes_the_gateway() {
     let values = |text: &str| below("alloy/configMap/content: |", text);
     let only = values(&format!("{events}{}", super::meaning::LOKI));
     check(&only, &["gateway: ", "events:", "collector: enabled: false"], &[]);
-    assert_in(&detected(&only).report, &["the events are read by the gateway"]);
+    assert_in(&detected(&only).report, &["the events are read by one of the gateway pods"]);
 }

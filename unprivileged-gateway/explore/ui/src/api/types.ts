@@ -536,11 +536,11 @@ export interface ClusterResponse {
 export interface OrphanedLog {
   bytes: number;
   /**
-   * Whether the volume goes away with its node, as that of an ephemeral member or a node agent does. The
+   * Whether the volume goes away with its node, as that of an ephemeral member or a collector pod does. The
    * entry then ends after a day.
    */
   is_lost: boolean;
-  /** The name of the member, node agent or edge that is gone. */
+  /** The name of the member, collector pod or edge that is gone. */
   node: string;
   records: number;
   /** The time at which it left. */
