@@ -20,7 +20,8 @@ static ALLOCATOR: ByUse = ByUse;
 const HAS_GLIBC: bool = cfg!(target_env = "gnu");
 const LARGE_BYTES: usize = 32 << 10;
 const RELEASE_INTERVAL: Duration = Duration::from_secs(10);
-/// A thread is busy if it has made this many allocations in the current interval, or in the previous one.
+/// A thread is busy if it has made this many allocations in the current interval, or in the last one in which it made
+/// any.
 const BUSY_ALLOCATIONS: u32 = 100_000;
 
 /// The number of the current interval.

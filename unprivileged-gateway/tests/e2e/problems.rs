@@ -123,6 +123,13 @@ async fn a_rejected_reload_is_listed_until_one_succeeds() {
     assert!(setup.run_ok(&["top", "--format", "json"]).contains("reload_rejected"));
     setup.run_ok(&["logs"]);
 
+    // If the error is in the section `http`, a flag gives the address.
+    let file = setup.write();
+    std::fs::write(&file, setup.yaml().replace("auth: none", "aut: none")).expect("write the file");
+    let top = ["top", "--format", "json", "--http", &setup.http.to_string(), "-c"];
+    let output = std::process::Command::new(binary("gateway")).args(top).arg(file).output().expect("run the command");
+    assert!(String::from_utf8_lossy(&output.stdout).contains("reload_rejected"), "{output:?}");
+
     setup.extra = "local_view: {}\n".into();
     assert_eq!(reload(&setup), 200);
     wait_for_empty_list(&setup);

@@ -519,7 +519,8 @@ fn refuse(
             is_cross_site: header("sec-fetch-site") == "cross-site",
             has_sent_token: request.uri().query().unwrap_or_default().split('&').any(|it| it.starts_with("token=")),
             // A proxy on the same machine passes on the requests of anyone.
-            is_local: peer.is_some_and(|ip| ip.is_loopback()) && header("x-forwarded-for").is_empty(),
+            is_local: peer.is_some_and(|ip| ip.is_loopback())
+                && ["forwarded", "x-forwarded-for", "x-real-ip"].iter().all(|name| header(name).is_empty()),
         };
         let config = app.parts.wal.store().ok().map(|(_, config)| config);
         match challenge {

@@ -1,8 +1,9 @@
 //! The page for a browser that is not signed in. It has a field for the token, and says where the token is.
 //!
-//! The form sends `?token=`, which [`authorization`](crate::authorization) turns into a cookie. The page runs no
-//! script. Paths and the names of Kubernetes objects are shown only to a client on the gateway's own machine, which
-//! includes a port-forward.
+//! The form sends `?token=`, which [`authorization`](crate::authorization) turns into a cookie. The page's script
+//! removes a rejected token from the address bar, because it may differ from the real one by a single character. Paths
+//! and the names of Kubernetes objects are shown only to a client on the gateway's own machine, which includes a
+//! port-forward.
 
 use crate::api_error;
 use crate::token::TOKEN_FILE;
@@ -12,13 +13,14 @@ use http::{HeaderValue, StatusCode, header};
 use std::path::Path;
 
 const PAGE: &str = include_str!("sign_in.html");
-const POLICY: &str =
-    "default-src 'none'; style-src 'unsafe-inline'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
+/// The hash is that of the page's script. A browser test fails if they differ.
+const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; form-action 'self'; base-uri 'none'; \
+                      frame-ancestors 'none'; script-src 'sha256-ym5CqKVyQZ+SOyW+0IalLLsCTBg+wP6ZQ6JOfZPzwPI='";
 /// The file in which the chart mounts the token. Its variable `TOKEN_SECRET` has the name of the Secret.
 const CHART_TOKEN: &str = "/etc/bulkhead/secret/page-token";
 
 pub(super) struct Visit {
-    /// Whether the browser has followed a link from another site. It then omits its cookie, until it refreshes.
+    /// Whether the browser has followed a link from another site. It then omits its cookie, so the script asks again.
     pub(super) is_cross_site: bool,
     pub(super) has_sent_token: bool,
     pub(super) is_local: bool,
@@ -35,7 +37,7 @@ pub(super) fn form(visit: &Visit, config: Option<&Config>, environment: &dyn Env
 
     let (text, command) = match config.filter(|_| visit.is_local) {
         Some(config) => place_of_token(config, environment),
-        None => ("The operator of this gateway has the token. It is set by http.auth, or in the chart's Secret.", None),
+        None => ("Ask the operator of this gateway for the token.", None),
     };
     body += &format!("<p>{text}</p>");
     if let Some(command) = command {
@@ -50,8 +52,8 @@ pub(super) fn refusal(visit: &Visit, message: &str) -> Response {
 }
 
 fn page(visit: &Visit, body: &str) -> Response {
-    let refresh = if visit.is_cross_site { "<meta http-equiv=\"refresh\" content=\"0\">" } else { "" };
-    let page = PAGE.replace("{{refresh}}", refresh).replace("{{body}}", body);
+    let attributes = if visit.is_cross_site { " id=\"linked\"" } else { "" };
+    let page = PAGE.replace("{{attributes}}", attributes).replace("{{body}}", body);
     let mut response = api_error::typed(StatusCode::UNAUTHORIZED, "text/html; charset=utf-8", page);
     response.headers_mut().insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
     response

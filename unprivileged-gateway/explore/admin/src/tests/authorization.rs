@@ -82,12 +82,12 @@ async fn a_browser_without_the_token_is_shown_where_to_find_it() {
     let html = "Accept: text/html";
     let reply = fixture.send_request("GET /", &[html]).await;
     assert_eq!((reply.status, reply.header("content-type")), (401, Some("text/html; charset=utf-8")));
-    assert!(reply.text().contains("name=\"token\"") && !reply.text().contains("refresh"));
+    assert!(reply.text().contains("name=\"token\"") && reply.text().contains("<body>"));
     assert!(!reply.text().contains("not valid"));
     assert!(reply.header("content-security-policy").is_some_and(|policy| policy.contains("form-action 'self'")));
     assert!(fixture.send_request("GET /?token=wrong", &[html]).await.text().contains("That token is not valid"));
     let linked = fixture.send_request("GET /", &[html, "Sec-Fetch-Site: cross-site"]).await;
-    assert!(linked.text().contains("http-equiv=\"refresh\""), "a cross-site link needs a refresh to send the cookie");
+    assert!(linked.text().contains("<body id=\"linked\">"), "only a second request has the cookie");
 }
 
 #[tokio::test]

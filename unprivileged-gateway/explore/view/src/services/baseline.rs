@@ -114,10 +114,10 @@ impl Baseline {
         self.first_ms.get_or_insert(time.start);
         if symptom == Symptom::Delay && self.periods < FIRST_PERIODS {
             // A service is often slow just after its start.
-            if self.periods == 1 && Excess::of(symptom, &self.usual, &counts).evidence >= EVIDENCE_MIN {
+            if may_learn && self.periods == 1 && Excess::of(symptom, &self.usual, &counts).evidence >= EVIDENCE_MIN {
                 self.usual = Counts::default();
             }
-            self.learn(&counts, true);
+            self.learn(&counts, may_learn);
             return None;
         }
 
@@ -166,6 +166,11 @@ impl Baseline {
         }
     }
 
+    /// Returns the share of the usual records that are above a duration, or else have failed.
+    pub(super) fn usual_share(&self, slow_above_ms: Option<f64>) -> f64 {
+        self.usual.bad(slow_above_ms) as f64 / self.usual.records.max(1) as f64
+    }
+
     /// Returns the mark that has not ended.
     pub(super) fn open_mark(&self, symptom: Symptom) -> Option<Mark> {
         let run = self.run.as_ref()?;
@@ -180,7 +185,7 @@ impl Baseline {
             until_ms,
             evidence: run.evidence.min(evidence),
             slow_above_ms,
-            usual_share: self.usual.bad(slow_above_ms) as f64 / self.usual.records.max(1) as f64,
+            usual_share: self.usual_share(slow_above_ms),
             usual_mean_ms: self.usual.mean_ms(),
             ..Mark::default()
         })

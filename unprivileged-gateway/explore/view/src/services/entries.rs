@@ -9,12 +9,14 @@ use super::baseline::Mark;
 use super::chance::EVIDENCE_MIN;
 use super::periods::POINTS;
 use super::service::Readings;
+use super::track::Track;
+use crate::counts::Counts;
 use api::Symptom;
 use std::collections::BTreeSet;
 
 /// The probability with which chance may give an incident, in all periods of all tracks together.
 const CHANCE_MAX: f64 = 0.015;
-/// A service is no entry if other services make this share of its requests. Some calls are counted late, or are lost.
+/// Other services make all requests of a service if they make this share. Some calls are counted late, or are lost.
 const CALLED_SHARE_MIN: f64 = 0.8;
 /// An entry must have this many bad requests for each bad record, since a request can make several calls.
 const FELT_SHARE_MIN: f64 = 0.25;
@@ -36,19 +38,41 @@ impl Readings<'_> {
         self.routes.iter().flat_map(|(_, reading)| &reading.marks).chain(&self.requests.marks)
     }
 
-    /// Whether its requests suffer from a mark of its own, or of a service that it calls.
-    fn suffers_from(&self, mark: &Mark) -> bool {
-        let is_at_once = |own: &Mark| own.since_ms < mark.until_ms && mark.since_ms < own.until_ms;
-        if self.marks_of_requests().any(|own| own.evidence >= EVIDENCE_MIN && is_at_once(own)) {
+    /// Returns the marks of its requests that overlap another mark.
+    fn marks_during(&self, mark: &Mark) -> impl Iterator<Item = &Mark> {
+        let overlaps = |own: &Mark| own.since_ms < mark.until_ms && mark.since_ms < own.until_ms;
+        self.marks_of_requests().filter(move |own| own.evidence >= EVIDENCE_MIN && overlaps(own))
+    }
+
+    /// Whether most bad requests of one of its marks come from outside, as on a public route of an internal service.
+    fn has_outside_requests_in(&self, own: &Mark, callers: &[(&str, &Track)]) -> bool {
+        let periods = self.clock.covered(own.since_ms..own.until_ms);
+        let requests = self.service.requests.sum(periods.clone());
+        let calls = callers.iter().fold(Counts::default(), |sum, (_, calls)| sum.merge(&calls.sum(periods.clone())));
+        let outside = requests.records.saturating_sub(calls.records);
+        let unseen_by_callers = requests.bad(own.slow_above_ms).saturating_sub(calls.bad(own.slow_above_ms));
+        2 * outside.min(unseen_by_callers) > own.bad
+    }
+
+    /// Whether its requests from outside suffer from a mark of its own, or of a service that it calls.
+    fn suffers_as_entry(&self, mark: &Mark, callers: &[(&str, &Track)]) -> bool {
+        let calls: f64 = callers.iter().map(|(_, calls)| calls.records()).sum();
+        if calls >= CALLED_SHARE_MIN * self.service.requests.records() {
+            return self.marks_during(mark).any(|own| self.has_outside_requests_in(own, callers));
+        }
+        if self.marks_during(mark).next().is_some() {
             return true;
         }
 
         // The requests that reach a rarely used service can be too few to mark the entry.
         let requests = self.service.requests.sum(self.clock.covered(mark.since_ms..mark.until_ms));
-        let delay_ms = (mark.symptom == Symptom::Delay).then(|| mark.extra() / mark.bad as f64);
+        let felt_from = FELT_SHARE_MIN * mark.bad.min(requests.records).max(1) as f64;
+        if mark.symptom == Symptom::Errors {
+            return requests.failures as f64 - self.requests.usual_failure_share * requests.records as f64 >= felt_from;
+        }
         let felt_from_ms = FELT_DELAY_MIN * requests.percentile_ms(50).unwrap_or(f64::MAX);
-        (delay_ms.is_none() || mark.mean_ms - mark.usual_mean_ms >= felt_from_ms)
-            && requests.bad(delay_ms) as f64 >= FELT_SHARE_MIN * mark.bad.min(requests.records).max(1) as f64
+        mark.mean_ms - mark.usual_mean_ms >= felt_from_ms
+            && requests.bad(Some(mark.extra() / mark.bad as f64)) as f64 >= felt_from
     }
 }
 
@@ -64,8 +88,7 @@ impl Snapshot<'_> {
         while let Some(name) = waiting.pop() {
             let Some(service) = self.service(name).filter(|_| seen.insert(name)) else { continue };
             let callers = self.callers.get(name).map_or(&[][..], Vec::as_slice);
-            let calls: f64 = callers.iter().map(|(_, calls)| calls.records()).sum();
-            if calls < CALLED_SHARE_MIN * service.service.requests.records() && service.suffers_from(mark) {
+            if service.suffers_as_entry(mark, callers) {
                 return Verdict::Incident;
             }
             waiting.extend(callers.iter().map(|(caller, _)| caller));

@@ -89,6 +89,7 @@ pub(super) struct Reading {
     pub(super) extra_ms: f64,
     /// Every time with a symptom. The figures have the one that goes on, or else the largest.
     pub(super) marks: Vec<Mark>,
+    pub(super) usual_failure_share: f64,
 }
 
 impl Track {
@@ -190,8 +191,8 @@ impl Track {
         periods.fold(Counts::default(), |sum, period| sum.merge(&period.counts))
     }
 
-    /// Returns the marks of the time that the figures cover, and the usual p95.
-    fn marks(&self, clock: Clock) -> (Vec<Mark>, Option<f64>) {
+    /// Returns the marks of the time that the figures cover, and the baselines at its end.
+    fn marks(&self, clock: Clock) -> (Vec<Mark>, Baselines) {
         let mut baselines = self.baselines.clone();
         let mut marks: Vec<Mark> = Vec::new();
         for period in self.periods.iter().filter(|period| period.number >= self.open_from) {
@@ -205,12 +206,12 @@ impl Track {
             (mark.records, mark.bad, mark.mean_ms) = (counts.records, counts.bad(mark.slow_above_ms), counts.mean_ms());
         }
         marks.retain(|mark| mark.bad > 0);
-        (marks, baselines.durations.usual.p95_ms())
+        (marks, baselines)
     }
 
     pub(super) fn read(&self, clock: Clock) -> Reading {
         let counts = self.sum(clock.first_covered()..u64::MAX);
-        let (marks, usual_p95_ms) = self.marks(clock);
+        let (marks, baselines) = self.marks(clock);
         let [failing, slowdown] = [Symptom::Errors, Symptom::Delay].map(|symptom| {
             let rank = |mark: &&Mark| (mark.ended_ms(clock).is_none(), mark.extra() as u64, mark.since_ms);
             marks.iter().filter(|mark| mark.symptom == symptom).max_by_key(rank).copied()
@@ -234,7 +235,7 @@ impl Track {
             p50_ms: counts.percentile_ms(50),
             p95_ms: counts.p95_ms(),
             p99_ms: counts.percentile_ms(99),
-            usual_p95_ms,
+            usual_p95_ms: baselines.durations.usual.p95_ms(),
             errors_since_ms,
             slower_since_ms,
             errors_until_ms: failing.and_then(|mark| mark.ended_ms(clock)),
@@ -243,7 +244,14 @@ impl Track {
             slow_share: slowdown.map(|mark| mark.share()),
         };
         let [extra_errors, extra_ms] = [failing, slowdown].map(|mark| mark.map_or(0.0, |mark| rate(mark.extra())));
-        Reading { counts, figures, extra_errors, extra_ms, marks }
+        Reading {
+            counts,
+            figures,
+            extra_errors,
+            extra_ms,
+            marks,
+            usual_failure_share: baselines.failures.usual_share(None),
+        }
     }
 
     /// Returns the start of the period since which the rate has been far below that of the earlier periods of the

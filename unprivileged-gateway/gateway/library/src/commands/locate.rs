@@ -62,11 +62,6 @@ pub fn installed(request: &Request) -> Option<Result<Loaded, Findings>> {
 /// Returns the errors of a configuration that cannot be loaded, with those of its settings that lead to the gateway.
 /// Returns `None` if the configuration is valid.
 pub fn despite_errors(request: &Request) -> Option<(Loaded, Findings)> {
-    let load_access = |request: &Request, environment: &dyn Environment| {
-        let attempts = [&["http", "storage"][..], &["http"], &["storage"], &[]];
-        attempts.into_iter().find_map(|sections| config::load_sections(request, sections, environment).ok())
-    };
-
     match installed(request) {
         Some(Ok(_)) => return None,
         Some(Err(findings)) => {
@@ -82,6 +77,28 @@ pub fn despite_errors(request: &Request) -> Option<(Loaded, Findings)> {
     }
     let findings = config::load(request, &SystemEnvironment).err()?;
     Some((load_access(request, &SystemEnvironment)?, findings))
+}
+
+/// Loads the sections `http` and `storage`. If the files have an error in one, only flags and variables set it.
+fn load_access(request: &Request, environment: &dyn Environment) -> Option<Loaded> {
+    let load = |request: &Request, sections: &[&str]| config::load_sections(request, sections, environment).ok();
+    if let Some(loaded) = load(request, &["http", "storage"]) {
+        return Some(loaded);
+    }
+
+    let without_files = Request { overrides: request.overrides.clone(), ..Request::default() };
+    let flags = load(&without_files, &["http", "storage"]).or_else(|| load(&without_files, &[]))?;
+    if let Some(mut loaded) = load(request, &["http"]) {
+        loaded.config.storage = flags.config.storage;
+        return Some(loaded);
+    }
+    if let Some(mut loaded) = load(request, &["storage"]) {
+        loaded.config.http = flags.config.http;
+        return Some(loaded);
+    }
+    let mut loaded = load(request, &[])?;
+    (loaded.config.http, loaded.config.storage) = (flags.config.http, flags.config.storage);
+    Some(loaded)
 }
 
 fn installed_file() -> Option<&'static Path> {

@@ -310,6 +310,29 @@ fn a_change_that_no_request_at_the_entry_feels_is_listed_only_on_its_page() {
     assert_eq!(listed(front(120), "front"), [[text], ["front"], [text]]);
 }
 
+/// Returns the services with an open incident after eight minutes.
+fn open_incidents(world: &mut World) -> Vec<String> {
+    world.services.snapshot(479_999).open_incidents().into_iter().map(|(service, _)| service).collect()
+}
+
+#[test]
+fn requests_from_outside_to_a_mostly_internal_service_count() {
+    let mut requests = vec![step("front", [step("api", [])]); 9];
+    requests.push(step("api", []).failing(1));
+    let mut world = World::default();
+    world.play(0..480, &requests);
+    assert_eq!(open_incidents(&mut world), ["api"]);
+}
+
+#[test]
+fn the_usual_failures_of_the_entry_make_no_incident_of_a_tolerated_failure() {
+    let ads = Step { is_optional: true, ..step("ads", []).failing(4) };
+    let steady = (0..480).step_by(4).fold(step("front", []), |front, second| front.failing_in(second..second + 1));
+    let mut world = World::default();
+    world.play(0..480, &[step("front", [ads]), steady]);
+    assert_eq!(open_incidents(&mut world), [""; 0]);
+}
+
 #[test]
 fn a_burst_of_some_seconds_is_no_incident_and_an_outage_is_one() {
     let listed = |seconds| listed(step("front", [step("pay", []).failing_in(seconds)]), "pay");

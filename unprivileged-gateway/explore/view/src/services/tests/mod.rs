@@ -118,6 +118,14 @@ fn a_service_with_few_requests_is_judged_over_several_minutes() {
 }
 
 #[test]
+fn a_service_that_fails_quickly_at_its_start_is_not_slower_once_it_works() {
+    let mut services = Services::default();
+    serve(&mut services, "cart", 0..3, |_| (1, true));
+    serve(&mut services, "cart", 3..12, |_| (50, false));
+    assert_eq!(row_at(&mut services, 12).slower_since_ms, None);
+}
+
+#[test]
 fn a_storm_of_errors_stays_marked_and_a_steady_few_do_not() {
     let mut services = Services::default();
     serve(&mut services, "billing", 0..20, |second| (10, second % 20 == 0));
