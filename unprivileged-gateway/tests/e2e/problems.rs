@@ -8,7 +8,7 @@ use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::sink;
 use e2e::probe::missing;
-use e2e::{eventually, free_address, http, skip};
+use e2e::{binary, eventually, free_address, http, skip};
 use loadgen::kube::{Api, Options, generate};
 use serde_json::{Value, json};
 use std::fs;
@@ -125,7 +125,7 @@ async fn a_rejected_reload_is_listed_until_one_succeeds() {
 
     // If the error is in the section `http`, a flag gives the address.
     let file = setup.write();
-    std::fs::write(&file, setup.yaml().replace("auth: none", "aut: none")).expect("write the file");
+    fs::write(&file, setup.yaml().replace("auth: none", "aut: none")).expect("write the file");
     let top = ["top", "--format", "json", "--http", &setup.http.to_string(), "-c"];
     let output = std::process::Command::new(binary("gateway")).args(top).arg(file).output().expect("run the command");
     assert!(String::from_utf8_lossy(&output.stdout).contains("reload_rejected"), "{output:?}");

@@ -314,14 +314,14 @@ mod tests {
         report(&mut conversion, part, &Deployment::old(&old, &graph), new.map().unwrap());
 
         let expected = [
-            "the hosts of the Ingress change from a to none",
             "the collector pods get privileges that the old pods lacked: BPF, PERFMON, SYS_PTRACE, \
                 directories of the node, hostPID",
+            "the gateway pods change from between 1 and 5 (cpu: 0, memory: 80) to between 2 and 6 (cpu: 70, \
+             memory: auto)",
+            "the hosts of the Ingress change from a to none",
             "the ports of the Service change from 55680 to 4317",
             "the ports of the receivers change from 4317 to 4317, 4318",
             "the ports on the node change from 4317 to none",
-            "the gateway pods change from between 1 and 5 (cpu: 0, memory: 80) to between 2 and 6 (cpu: 70, \
-             memory: auto)",
             "the type of the Service changes from LoadBalancer to ClusterIP",
         ];
         assert_eq!(Vec::from_iter(conversion.report.of(ItemStatus::Lost).map(|item| &item.what)), expected);

@@ -166,7 +166,7 @@ export class Shell {
     const scope = this.#scope;
     const code = await page.load().catch(() => null);
     if (scope.signal.aborted) return;
-    const why = 'this page could not be loaded; the gateway may be down, or may have been upgraded';
+    const why = 'this page could not be loaded; the gateway may be down, or may have a new version or token';
     if (!code)
       return fill(
         this.#main,

@@ -421,6 +421,17 @@ fn a_misplaced_duration_size_or_keyword_is_not_masked() {
 }
 
 #[test]
+fn a_mistyped_signal_is_not_also_reported_as_a_repeated_one() {
+    let errors_of = |signals: &str| {
+        let text = format!("process: [{{ name: a, signal: [{signals}], drop: true }}]");
+        load_texts(&[&text], Vec::new()).err().map(|error| error.to_string()).unwrap_or_default()
+    };
+    let mistyped = errors_of("logs, tracez");
+    assert!(mistyped.contains("did you mean `traces`?") && !mistyped.contains("twice"), "{mistyped}");
+    assert!(errors_of("logs, logs").contains("names a signal twice"));
+}
+
+#[test]
 #[ignore = "slow"]
 fn no_secret_appears_whatever_key_is_mistyped() -> Test {
     let good = with_secrets();

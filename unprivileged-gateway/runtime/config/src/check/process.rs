@@ -111,7 +111,7 @@ fn check_signals(path: &str, stage: &Stage, checker: &mut Checker<'_>) {
     let key = format!("{path}.signal");
     let count = stage.signal.iter().count();
     // An item that is no signal has been reported, and has been replaced with the default.
-    let is_repeated = BTreeSet::from_iter(stage.signal.iter()).len() < count && !checker.is_tainted(&key);
+    let is_repeated = BTreeSet::from_iter(stage.signal.iter()).len() < count && !checker.has_tainted_part(&key);
     if count == 0 || is_repeated {
         let message = format!("stage `{}`: `signal` is empty, or names a signal twice", stage.name);
         checker.error(&key, message, "name each of logs, traces and metrics at most once");
