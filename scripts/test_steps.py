@@ -13,6 +13,8 @@ TWO_TESTS = "echo 'test a::one ... ok'; echo 'test a::two ... ok'; echo 'test re
 SKIPPING_SCRIPT = """python3 -B -c 'from testkit.checks import Skipped, run_tests
 def known(): raise Skipped("why")
 run_tests({"known": known, "other": str}, jobs=1)'"""
+BROKEN_SCRIPT = """python3 -B -c 'from testkit.checks import run_tests
+run_tests({"last": str, "broken": {}.popitem, "other": str}, jobs=1, alone=["last"])'"""
 CASES = {
     "passing tests": (TWO_TESTS, 0, "2 passed, 0 failed, 0 skipped"),
     "a listed skip": (f"echo 'SKIP known: no: disk [in a::one]'; {TWO_TESTS}", 0, "1 passed, 0 failed, 1 skipped"),
@@ -20,6 +22,7 @@ CASES = {
     "a skip of a script": (f"echo 'SKIP known: why'; {TWO_TESTS}", 0, "2 passed, 0 failed, 1 skipped"),
     "a skip in one thread": (f"echo 'SKIP known: why [in main]'; {TWO_TESTS}", 0, "1 passed, 0 failed, 1 skipped"),
     "a skip in Python": (SKIPPING_SCRIPT, 0, "1 passed, 0 failed, 1 skipped"),
+    "an exception in Python": (BROKEN_SCRIPT, 1, "2 passed, 1 failed, 0 skipped"),
     "an ignored test": (f"echo 'test a::slow ... ignored, why'; {TWO_TESTS}", 1, "2 passed, 1 failed, 0 skipped"),
     "a slow test": (f"echo 'test a::slow ... ignored, slow'; {TWO_TESTS}", 0, "2 passed, 0 failed, 0 skipped"),
     "a whole suite": (f"{TWO_TESTS}; echo '7 passed, 2 failed, 0 skipped'", 1, "7 passed, 2 failed, 0 skipped"),

@@ -24,12 +24,14 @@ import shutil
 import subprocess
 import sys
 import tempfile
+from functools import cache, partial
 
 import helm_python as helm
 import kubernetes_validate
 import lookup
 import rules
 import yaml
+from testkit.checks import Skipped, expect, run_tests
 from testkit.schema import receiver_addresses
 
 HERE = pathlib.Path(__file__).resolve().parent
@@ -72,21 +74,6 @@ class Strict(yaml.SafeLoader):
         if duplicates := {str(key) for key in keys if keys.count(key) > 1}:
             raise yaml.YAMLError(f"duplicate keys {sorted(duplicates)} at {node.start_mark}")
         return super().construct_mapping(node, deep)
-
-
-class Score:
-    def __init__(self):
-        self.passed, self.failed = 0, []
-
-    def total(self):
-        return self.passed + len(self.failed)
-
-    def report(self, what, problems):
-        problems = [str(c) for c in problems]
-        self.passed += not problems
-        if problems:
-            self.failed.append(what)
-            print(f"FAIL {what}\n     " + "\n     ".join(problems))
 
 
 def render(chart, values):
@@ -371,6 +358,8 @@ def missing_objects():
 
 def problems_of_helm_template():
     """Runs the README's command for an installation and an upgrade, both of which `kubectl apply` has to accept."""
+    if not shutil.which("helm"):
+        raise Skipped("helm is missing")
     readme = (CHART / "README.md").read_text()
     command = shlex.split(re.search(r"^    (helm template .*)", readme.replace("\\\n", ""), re.M)[1])
     renderings = []
@@ -417,83 +406,102 @@ def undetected_mutations(rendered):
             yield f"{what}: its mutation applies to no case"
 
 
-def main():
-    gateway, update, score = sys.argv[1], "--update" in sys.argv, Score()
+def lint_errors(values):
+    lint = helm.lint(str(CHART), values, strict=True, namespace=NAMESPACE)
+    return lint.get("errors") or [message for message in lint["messages"] if message["severity"] > 1]
+
+
+def checks_of_renderings(chart, gateway, update):
+    """Returns the checks of the defaults, the files in ci/, the converted values and the guides."""
     cases = {"default": {}}
-    cases |= {
-        f.name.removesuffix("-values.yaml"): helm.values_from_yaml(f.read_text())
-        for f in sorted(CHART.glob("ci/*-values.yaml"))
-    }
-    converted = {
-        "from " + f.name.removesuffix("-values.gateway.yaml"): f
-        for f in sorted(CONVERTED.glob("*-values.gateway.yaml"))
-    }
-    cases |= {case: helm.values_from_yaml(f.read_text()) | {"existingSecret": KEYS} for case, f in converted.items()}
+    for file in sorted(CHART.glob("ci/*-values.yaml")):
+        cases[file.name.removesuffix("-values.yaml")] = helm.values_from_yaml(file.read_text())
+    with_golden_file = list(cases)
+    converted = {}
+    for file in sorted(CONVERTED.glob("*-values.gateway.yaml")):
+        case = "from " + file.name.removesuffix("-values.gateway.yaml")
+        cases[case] = helm.values_from_yaml(file.read_text()) | {"existingSecret": KEYS}
+        converted[case] = file
+    checks = [(f"{case}: lint", partial(lint_errors, values)) for case, values in cases.items()]
+    for number, (guide, values) in enumerate(values_of_the_guides(), 1):
+        cases[f"{guide} (example {number})"] = values | {"existingSecret": KEYS}
+
+    @cache
+    def rendering(case):
+        return render(chart, cases[case])
+
+    @cache
+    def objects(case):
+        return lookup.install(chart, RELEASE, NAMESPACE) if case == "helm install" else rendering(case)[1]
+
+    def differences_from_golden_file(case):
+        return against_golden(case, rendering(case)[0], update)
+
+    def differences_of_helm_3():
+        if not (helm_3 := os.environ.get("BULKHEAD_HELM_3")):
+            raise Skipped("`make test-all` installs it")
+        return [found for case in converted for found in differences_in_helm_3(helm_3, converted[case], objects(case))]
+
+    def problems_of(check, case):
+        return check(objects(case))
+
+    for case in with_golden_file:
+        checks.append((f"{case}: golden file (`make chart` updates it)", partial(differences_from_golden_file, case)))
+    common = [("valid", schema_errors), *((what, check) for what, check, _ in rules.RULES)]
+    if gateway:
+        common.append(("gateway check", partial(config_errors, gateway)))
+    all_cases = [*cases, "helm install"]
+    for case in all_cases:
+        checks += [(f"{case}: {what}", partial(problems_of, check, case)) for what, check in common]
+    return checks + [
+        ("converted values with Helm 3", differences_of_helm_3),
+        ("every rule detects its mutation", lambda: undetected_mutations([objects(case) for case in all_cases])),
+        ("KEDA's triggers", lambda: wrong_keda_triggers(chart, objects("aks"))),
+    ]
+
+
+def checks_of_tables(chart):
+    checks = []
+    for file, check in [("refused.yaml", refused), ("rights.yaml", wrong_rights), ("egress.yaml", wrong_egress)]:
+        for number, case in enumerate(yaml.safe_load((HERE / file).read_text()), 1):
+            subject = case.get("name") or case.get("says")
+            checks.append((f"{file}, case {number}{f' ({subject})' if subject else ''}", partial(check, chart, case)))
+    return checks
+
+
+def other_checks(chart):
+    installed = (chart, RELEASE, NAMESPACE)
+    return [
+        ("rules and dashboards become objects", missing_objects),
+        ("lookups create the key once", partial(lookup.problems, *installed)),
+        ("the notes say if no alert is installed", partial(lookup.wrong_notes_on_alerts, *installed)),
+        ("a Service leaves a name to its owner", partial(lookup.wrong_service_names, *installed)),
+        ("the collector's Service and host ports", partial(wrong_collector_service, chart)),
+        ("a collector without profiles has none of their privileges", partial(needless_privileges, chart)),
+        ("the collectors that the replicas expect", partial(wrong_expected_collectors, chart)),
+        ("an unquoted `off` reaches the gateway", wrong_keys_with_off),
+        ("an empty section gives no stack trace", partial(unclear_errors_of_empty_sections, chart)),
+        ("the table of receivers", wrong_receivers),
+        ("the collector pods leave shared destinations to the replicas", partial(wrong_shared_destinations, chart)),
+        ("the load test", partial(wrong_load_test, chart)),
+        ("every source of an Azure identity is accepted", partial(refused_identities, chart)),
+        ("the README's `helm template` can be applied twice", problems_of_helm_template),
+    ]
+
+
+def expect_no_problem(check):
+    problems = [str(problem) for problem in check()]
+    expect(not problems, "\n  " + "\n  ".join(problems))
+
+
+def main():
+    gateway, update = sys.argv[1], "--update" in sys.argv
     print(f"Helm {helm.helm_sdk_version()}, Kubernetes {' and '.join(KUBERNETES)}")
-    print(f"{'case':18}{'objects':>9}{'assertions':>12}")
-    rendered = {}
-
-    def verify(case, objects, before):
-        """Runs the checks that apply to every rendering, and prints its row of the table."""
-        rendered[case] = objects
-        score.report(f"{case}: valid", schema_errors(objects))
-        if gateway:
-            score.report(f"{case}: gateway check", config_errors(gateway, objects))
-        for what, check, _ in rules.RULES:
-            score.report(f"{case}: {what}", check(objects))
-        print(f"{case:18}{len(objects):9}{score.total() - before:12}")
-
     with helm.Chart.load(str(CHART)) as chart:
-        for case, values in cases.items():
-            before = score.total()
-            lint = helm.lint(str(CHART), values, strict=True, namespace=NAMESPACE)
-            score.report(f"{case}: lint", lint.get("errors") or [m for m in lint["messages"] if m["severity"] > 1])
-            try:
-                files, objects = render(chart, values)
-            except (helm.HelmError, yaml.YAMLError) as e:
-                score.report(f"{case}: renders", [e])
-                continue
-            if case not in converted:
-                score.report(f"{case}: golden file (`make chart` updates it)", against_golden(case, files, update))
-            elif helm_3 := os.environ.get("BULKHEAD_HELM_3"):
-                score.report(f"{case}: Helm 3", differences_in_helm_3(helm_3, converted[case], objects))
-            else:
-                print("SKIP converted values with Helm 3: `make test-all` installs it")
-            verify(case, objects, before)
-        for guide, values in values_of_the_guides():
-            verify(guide, render(chart, values | {"existingSecret": KEYS})[1], score.total())
-        verify("helm install", lookup.install(chart, RELEASE, NAMESPACE), score.total())
-        refusals = yaml.safe_load((HERE / "refused.yaml").read_text())
-        for refusal in refusals:
-            score.report(f"refused: {refusal['says']}", refused(chart, refusal))
-        print(f"{'refused':18}{'':9}{len(refusals):12}")
-        rights = yaml.safe_load((HERE / "rights.yaml").read_text())
-        for case in rights:
-            score.report(f"rights: {case['name']}", wrong_rights(chart, case))
-        print(f"{'rights':18}{'':9}{len(rights):12}")
-        for number, case in enumerate(yaml.safe_load((HERE / "egress.yaml").read_text()), 1):
-            score.report(f"egress: case {number}", wrong_egress(chart, case))
-        score.report("every rule detects its mutation", undetected_mutations(rendered.values()))
-        score.report("rules and dashboards become objects", missing_objects())
-        score.report("lookups create the key once", lookup.problems(chart, RELEASE, NAMESPACE))
-        score.report("the notes say if no alert is installed", lookup.wrong_notes_on_alerts(chart, RELEASE, NAMESPACE))
-        score.report("a Service leaves a name to its owner", lookup.wrong_service_names(chart, RELEASE, NAMESPACE))
-        score.report("the collector's Service and host ports", wrong_collector_service(chart))
-        score.report("a collector without profiles has none of their privileges", needless_privileges(chart))
-        score.report("the collectors that the replicas expect", wrong_expected_collectors(chart))
-        score.report("an unquoted `off` reaches the gateway", wrong_keys_with_off())
-        score.report("an empty section gives no stack trace", unclear_errors_of_empty_sections(chart))
-        score.report("the table of receivers", wrong_receivers())
-        score.report("the collector pods leave shared destinations to the replicas", wrong_shared_destinations(chart))
-        score.report("the load test", wrong_load_test(chart))
-        score.report("every source of an Azure identity is accepted", refused_identities(chart))
-        score.report("KEDA's triggers", wrong_keda_triggers(chart, rendered.get("aks", [])))
-    if shutil.which("helm"):
-        score.report("the README's `helm template` can be applied twice", problems_of_helm_template())
-    else:
-        print("SKIP the README's `helm template`: helm is missing")
-    print(f"{score.passed} passed, {len(score.failed)} failed")
-    sys.exit(bool(score.failed))
+        checks = checks_of_renderings(chart, gateway, update) + checks_of_tables(chart) + other_checks(chart)
+        tests = {name: partial(expect_no_problem, check) for name, check in checks}
+        expect(len(tests) == len(checks), "two checks have the same name")
+        sys.exit(run_tests(tests, jobs=1))
 
 
 if __name__ == "__main__":

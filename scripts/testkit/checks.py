@@ -2,7 +2,8 @@
 
 import threading
 import time
-from collections.abc import Callable, Mapping
+import traceback
+from collections.abc import Callable, Collection, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
@@ -66,8 +67,11 @@ def wait_equal(what: str, poll: Callable[[], object], expected: object, seconds:
     wait_for(what, is_equal, seconds)
 
 
-def run_tests(tests: Mapping[str, Test], jobs: int) -> int:
-    """Runs tests in parallel, prints their results in the format of `cargo test`, and returns an exit code."""
+def run_tests(tests: Mapping[str, Test], jobs: int, alone: Collection[str] = ()) -> int:
+    """Runs tests in parallel, prints their results in the format of `cargo test`, and returns an exit code.
+
+    The tests that `alone` names run last, and one at a time.
+    """
 
     def run_test(name: str) -> str:
         try:
@@ -76,6 +80,8 @@ def run_tests(tests: Mapping[str, Test], jobs: int) -> int:
             outcome, detail = "skipped", str(reason)
         except (AssertionError, OSError) as error:
             outcome, detail = "FAILED", str(error)
+        except Exception:  # A broken test must not stop the others.
+            outcome, detail = "FAILED", traceback.format_exc()
 
         line = f"SKIP {name}" if outcome == "skipped" else f"test {name} ... {outcome}"
         # A single write keeps the lines of different threads apart.
@@ -84,7 +90,8 @@ def run_tests(tests: Mapping[str, Test], jobs: int) -> int:
 
     expect(tests, "no test was selected")
     with ThreadPoolExecutor(jobs) as pool:
-        outcomes = list(pool.map(run_test, tests))
+        outcomes = list(pool.map(run_test, [name for name in tests if name not in alone]))
+    outcomes += [run_test(name) for name in tests if name in alone]
 
     passed, failed = outcomes.count("ok"), outcomes.count("FAILED")
     print(f"test result: {'FAILED' if failed else 'ok'}. {passed} passed; {failed} failed")

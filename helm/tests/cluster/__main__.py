@@ -11,13 +11,13 @@ import sys
 import tempfile
 import time
 import traceback
-from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 import scenarios  # noqa: F401 - registers them
 from kube import Cluster
-from testkit.checks import Failed, expect, interrupted
-from trial import SCENARIOS, Scenario, Settings, Skipped, Trial
+from testkit.checks import Failed, Skipped, expect, interrupted, run_tests
+from trial import SCENARIOS, Scenario, Settings, Trial
 
 
 def settings_of(is_local: bool) -> Settings:
@@ -41,9 +41,9 @@ def settings_of(is_local: bool) -> Settings:
 
 
 def run_scenario(scenario: Scenario, trial: Trial) -> str:
-    """Runs one scenario, prints its outcome, and returns `ok`, `FAILED` or `skipped`."""
+    """Runs one scenario, and returns its duration and its notes."""
     if interrupted.is_set():
-        return "skipped"
+        raise Skipped("the run was interrupted")
     started = time.monotonic()
     shutil.rmtree(trial.directory, ignore_errors=True)
     trial.directory.mkdir(parents=True)
@@ -60,28 +60,21 @@ def run_scenario(scenario: Scenario, trial: Trial) -> str:
             trial.note_alerts()
             if trial.problems:
                 trial.save_diagnostics()
-    except Skipped as reason:
-        print(f"SKIP cluster, {scenario.name}: {reason}", flush=True)
-        return "skipped"
     except (Failed, OSError) as error:
         trial.problems.append(f"the namespace {trial.namespace} could not be cleaned up: {error}")
-    outcome = "FAILED" if trial.problems else "ok"
-    details = trial.notes + trial.problems + ([f"the logs are in {trial.directory}"] if trial.problems else [])
-    print("\n       ".join([f"{outcome:6} {scenario.name} ({time.monotonic() - started:.0f} s)", *details]), flush=True)
-    return outcome
+    lines = [f"{time.monotonic() - started:.0f} s", *trial.notes, *trial.problems]
+    if trial.problems:
+        raise Failed("\n  ".join([*lines, f"the logs are in {trial.directory}"]))
+    return "\n  ".join(lines)
 
 
-def print_table(trials: list[Trial], outcomes: dict[str, str]) -> None:
-    line = "{:22}{:9}{:12}{:>8}{:>9}{:>10}{:>17}"
-    print("\n" + line.format("scenario", "result", "records", "sent", "missing", "repeated", "failed requests"))
+def print_table(trials: list[Trial]) -> None:
+    line = "{:22}{:12}{:>8}{:>9}{:>10}{:>17}"
+    print("\n" + line.format("scenario", "records", "sent", "missing", "repeated", "failed requests"))
     for trial in trials:
-        first = [trial.name, outcomes[trial.name]]
         for row in trial.rows:
             failed = "" if row.failed_requests is None else row.failed_requests
-            print(line.format(*first, row.records, row.sent, row.missing, row.repeated, failed).rstrip())
-            first = ["", ""]
-        if not trial.rows:
-            print(line.format(*first, *[""] * 5).rstrip())
+            print(line.format(trial.name, row.records, row.sent, row.missing, row.repeated, failed).rstrip())
 
 
 def main() -> None:
@@ -112,15 +105,11 @@ def main() -> None:
         cluster = Cluster(options.kubeconfig.absolute(), Path(private))
         trials = {s.name: Trial(s.name, cluster, settings, options.out.absolute() / s.name) for s in chosen}
         print(f"running {len(chosen)} scenarios in the context {cluster.context}", flush=True)
+        tests = {s.name: partial(run_scenario, s, trials[s.name]) for s in chosen}
         with cluster.connected():
-            with ThreadPoolExecutor(options.jobs) as pool:
-                running = {s.name: pool.submit(run_scenario, s, trials[s.name]) for s in chosen if not s.runs_alone}
-            outcomes = {name: future.result() for name, future in running.items()}
-            outcomes |= {s.name: run_scenario(s, trials[s.name]) for s in chosen if s.runs_alone}
-    print_table(list(trials.values()), outcomes)
-    results = list(outcomes.values())
-    print(f"{results.count('ok')} passed, {results.count('FAILED')} failed, {results.count('skipped')} skipped")
-    sys.exit("FAILED" in results or interrupted.is_set())
+            code = run_tests(tests, options.jobs, alone=[s.name for s in chosen if s.runs_alone])
+    print_table(list(trials.values()))
+    sys.exit(code or interrupted.is_set())
 
 
 try:

@@ -12,14 +12,10 @@ from pathlib import Path
 
 from alerts import Alerts
 from kube import TIMEOUT_SECONDS, Cluster, group_of, path_of, wait_for
-from testkit.checks import Failed, expect
+from testkit.checks import Failed, Skipped, expect
 from testkit.net import Json
 
 PODS = Path(__file__).with_name("pods")
-
-
-class Skipped(Exception):
-    """A scenario cannot run here."""
 
 
 @dataclass(frozen=True)

@@ -9,9 +9,7 @@ import os
 import shutil
 import sys
 import tempfile
-import time
-import traceback
-from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 import cost  # noqa: F401 - registers its scenarios
@@ -35,8 +33,8 @@ import syslog_senders  # noqa: F401
 import tail_sampling  # noqa: F401
 import tempo  # noqa: F401
 import work
-from stage import SCENARIOS, Program, Result, Scenario, Stage, Trial, Unavailable
-from testkit.checks import Failed
+from stage import SCENARIOS, Program, Scenario, Stage, Trial
+from testkit.checks import Failed, Skipped, Test, run_tests
 
 VARIABLES = {
     "loki": ["BULKHEAD_LOKI_BIN"],
@@ -69,61 +67,40 @@ def programs() -> dict[str, list[Program]]:
     return found
 
 
-def run_scenario(stage: Stage, scenario: Scenario, program: Program, all_programs: dict[str, Program]) -> Result:
-    result = Result(scenario, "-" if scenario.server == "all" else program.version)
-    started = time.monotonic()
+def run_scenario(stage: Stage, scenario: Scenario, program: Program, all_programs: dict[str, Program]) -> str:
+    """Runs a scenario, and returns its figures."""
     trial = Trial(stage, program, all_programs, scenario.name)
     try:
         with trial.cleanup:
             scenario.run(trial)
-    except Unavailable as reason:
-        result.skipped = f"{scenario.name}: {reason}"
     except Failed as failure:
-        result.error = str(failure)
-    except Exception:  # A broken scenario must not stop the others.
-        result.error = traceback.format_exc(limit=-3)
-    result.seconds = time.monotonic() - started
-    result.figures, result.missing = trial.figures, trial.missing
-    print(f"{result.outcome:7} {scenario.server} {result.version} {scenario.name}", flush=True)
-    return result
+        raise Failed("\n  ".join([str(failure), *trial.figures])) from failure
+    for server in sorted(trial.missing):
+        print(f"SKIP {scenario.name} with {server}: {VARIABLES[server][0]} is not set", flush=True)
+    return "".join(f"\n  {figure}" for figure in trial.figures)
 
 
-def run_all(stage: Stage, scenarios: list[Scenario], found: dict[str, list[Program]], jobs: int) -> list[Result]:
+def skip(reason: str) -> None:
+    raise Skipped(reason)
+
+
+def tests_of(stage: Stage, scenarios: list[Scenario], found: dict[str, list[Program]]) -> dict[str, Test]:
+    """Returns a test for each scenario and each version of its server."""
     first = {server: known[0] for server, known in found.items() if known}
-    results: list[Result] = []
-    selected: list[tuple[Scenario, Program]] = []
+    tests: dict[str, Test] = {}
     for scenario in scenarios:
+        name = f"{scenario.server} {scenario.name}"
         needed = scenario.needs or (scenario.server,)
         missing = [VARIABLES[server][0] for server in needed if not found[server]]
         if missing:
-            results.append(Result(scenario, "-", skipped=f"{', '.join(missing)} is not set"))
+            tests[name] = partial(skip, f"{', '.join(missing)} is not set")
             continue
         applicable = [program for program in found[needed[0]] if scenario.applies_to(program.version)]
         if not applicable:
-            results.append(Result(scenario, "-", skipped="the scenario is for another version"))
-        selected += [(scenario, program) for program in applicable]
-    with ThreadPoolExecutor(jobs) as pool:
-        return results + list(pool.map(lambda trial: run_scenario(stage, trial[0], trial[1], first), selected))
-
-
-def show(results: list[Result]) -> None:
-    width = max((len(result.scenario.name) for result in results), default=0)
-    print(f"\n{'server':22}{'version':9}{'scenario':{width + 2}}{'result':9}seconds")
-    for result in sorted(results, key=lambda result: (result.scenario.server, result.version, result.scenario.name)):
-        seconds = "" if result.skipped else f"{result.seconds:7.1f}"
-        name = f"{result.scenario.server:22}{result.version:9}{result.scenario.name:{width + 2}}"
-        print(f"{name}{result.outcome:9}{seconds}")
-    for result in results:
-        if lines := result.figures + ([f"FAILED: {result.error}"] if result.error else []):
-            print(f"\n{result.scenario.server} {result.version} {result.scenario.name}:", *lines, sep="\n  ")
-    print()
-    reasons = {f"{result.scenario.server}: {result.skipped}" for result in results if result.skipped}
-    reasons |= {f"{server}: {VARIABLES[server][0]} is not set" for result in results for server in result.missing}
-    for reason in sorted(reasons):
-        print(f"SKIP real backends, {reason}")
-    failed = sum(bool(result.error) for result in results)
-    passed = sum(not result.error and not result.skipped for result in results)
-    print(f"{passed} passed, {failed} failed")
+            tests[name] = partial(skip, "the scenario is for another version")
+        for program in applicable:
+            tests[f"{name} ({needed[0]} {program.version})"] = partial(run_scenario, stage, scenario, program, first)
+    return tests
 
 
 def main() -> int:
@@ -153,11 +130,11 @@ def main() -> int:
         patterns = options.scenarios or [""]
         selected = [one for one in SCENARIOS if any(part in f"{one.server} {one.name}" for part in patterns)]
         selected = [one for one in selected if one.short or not options.short]
+        if not selected:
+            parser.error(f"no scenario matches {' or '.join(patterns)}")
         stage = Stage(gateway, directory, options.short)
         with stage.cleanup:
-            results = run_all(stage, selected, found, options.jobs)
-        show(results)
-        return 1 if any(result.error for result in results) else 0
+            return run_tests(tests_of(stage, selected, found), options.jobs)
     finally:
         if options.keep:
             print(f"logs: {directory}")

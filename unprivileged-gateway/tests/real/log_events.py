@@ -13,8 +13,8 @@ from tempfile import TemporaryDirectory
 
 from loggers import IN_ZONE, QUICK, RUNTIMES, Event, Log
 from testkit.backend import Backend
-from stage import Trial, Unavailable, scenario
-from testkit.checks import Failed, expect, wait_for
+from stage import Trial, scenario
+from testkit.checks import Failed, Skipped, expect, wait_for
 from testkit.loki_push import Entry
 from testkit.programs import Gateway, Probe
 
@@ -88,7 +88,7 @@ def loggers(trial: Trial) -> None:
             for log in runtime(work):
                 write_both_forms(log, root)
                 logs.append(log)
-        except Unavailable as reason:
+        except Skipped as reason:
             trial.figures.append(f"SKIP real loggers, {runtime.__name__}: {reason}")
 
     receiver = trial.recorder()

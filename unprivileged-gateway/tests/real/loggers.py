@@ -17,8 +17,8 @@ from pathlib import Path
 
 from nginx import COMMON_HTTP, COMMON_MAIN
 from records import SECOND, now
-from stage import Unavailable, download, tool
-from testkit.checks import expect, wait_for
+from stage import download, tool
+from testkit.checks import Skipped, expect, wait_for
 from testkit.net import free_port, request
 from testkit.process import ENVIRONMENT, Server, output, run
 
@@ -115,7 +115,7 @@ def zap(work: Path) -> Iterator[Log]:
 def flask(work: Path) -> Iterator[Log]:
     # Debian's Flask is installed only for Debian's Python.
     if not Path(DEBIAN_PYTHON).exists() or run(DEBIAN_PYTHON, "-c", "import flask").returncode:
-        raise Unavailable("python3-flask is not installed")
+        raise Skipped("python3-flask is not installed")
     yield Log(work, "flask", SECOND).run(DEBIAN_PYTHON, work / "flask_shop.py")
 
 

@@ -16,8 +16,8 @@ from tempfile import TemporaryDirectory
 
 from testkit.backend import Backend, pairs
 from records import PROTOBUF_TYPE, SECOND, Line, Span, attributes, gauges, logs, now, resource, traces
-from stage import Trial, Unavailable, scenario
-from testkit.checks import expect, expect_equal, wait_equal, wait_for
+from stage import Trial, scenario
+from testkit.checks import Skipped, expect, expect_equal, wait_equal, wait_for
 from testkit.net import JSON_TYPE, Json, fetch, free_port, request
 from testkit.process import Process, Server, run
 from testkit.programs import Gateway, Probe, write_json
@@ -237,7 +237,7 @@ def converted_processors_give_the_records_of_the_collector(trial: Trial) -> None
 @scenario("python", short=True)
 def printed_command_of_the_probe_reads_files_with_their_real_owners(trial: Trial) -> None:
     if os.geteuid() != 0:
-        raise Unavailable("only root can start the probe as the report says")
+        raise Skipped("only root can start the probe as the report says")
     backend = trial.recorder()
     move = Move(trial, "promtail-system.yml", backend)
     container = f"containers/{'ab' * 32}"

@@ -8,9 +8,9 @@ import struct
 
 from migration import Move
 from records import SECOND, attributes, now
-from stage import Trial, Unavailable, scenario
+from stage import Trial, scenario
 from testkit import net
-from testkit.checks import expect, expect_equal, wait_equal, wait_for
+from testkit.checks import Skipped, expect, expect_equal, wait_equal, wait_for
 from testkit.net import Json, fetch, free_address
 from testkit.process import output
 from testkit.programs import Prometheus
@@ -139,7 +139,7 @@ def unusual_metrics(seed: int) -> bytes:
 @scenario("python", short=True)
 def offered_metrics_are_valid_open_metrics(trial: Trial) -> None:
     if not (python := os.environ.get("BULKHEAD_SDK_PYTHON")):
-        raise Unavailable("Prometheus' Python client is not installed")
+        raise Skipped("Prometheus' Python client is not installed")
     receiver, listener = free_address(), free_address()
     gateway = trial.gateway(
         {"prometheus": {"all": {"listen": listener}}}, receive={"remote_write": {"listen": receiver}}

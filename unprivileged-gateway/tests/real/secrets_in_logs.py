@@ -9,8 +9,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 from records import Line, accept, logs
-from stage import Trial, Unavailable, scenario, tool
-from testkit.checks import expect, wait_equal
+from stage import Trial, scenario, tool
+from testkit.checks import Skipped, expect, wait_equal
 from testkit.process import output
 
 PRINTERS = Path(__file__).with_name("printers")
@@ -80,7 +80,7 @@ def secrets_in_logs(trial: Trial) -> None:
     for language in LANGUAGES:
         try:
             texts += printed(language.__name__, language(trial.directory))
-        except Unavailable as reason:
+        except Skipped as reason:
             trial.figures.append(f"SKIP secrets in logs, {language.__name__}: {reason}")
 
     receiver = trial.recorder()

@@ -7,14 +7,14 @@ import subprocess
 import threading
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 from typing import Self, TypeVar
 
 from servers import Tenants
 from testkit.backend import Backend
-from testkit.checks import Failed
+from testkit.checks import Failed, Skipped
 from testkit.net import Json
 from testkit.process import ENVIRONMENT, Process, run
 from testkit.programs import Gateway
@@ -23,19 +23,15 @@ S = TypeVar("S", bound=Tenants)
 P = TypeVar("P", bound=Process)
 
 
-class Unavailable(Exception):
-    """A runtime or a library is not installed, and cannot be fetched."""
-
-
 def tool(name: str) -> str:
     if path := shutil.which(name):
         return path
-    raise Unavailable(f"{name} is not installed")
+    raise Skipped(f"{name} is not installed")
 
 
 def download(*command: object, cwd: Path) -> None:
     if (result := run(*command, cwd=cwd)).returncode:
-        raise Unavailable(f"{command[0]} failed: {' '.join((result.stdout + result.stderr).split())[-300:]}")
+        raise Skipped(f"{command[0]} failed: {' '.join((result.stdout + result.stderr).split())[-300:]}")
 
 
 @dataclass(frozen=True)
@@ -143,21 +139,6 @@ def scenario(
         return test
 
     return register
-
-
-@dataclass
-class Result:
-    scenario: Scenario
-    version: str
-    error: str = ""
-    seconds: float = 0.0
-    skipped: str = ""
-    figures: list[str] = field(default_factory=list)
-    missing: set[str] = field(default_factory=set)
-
-    @property
-    def outcome(self) -> str:
-        return "skipped" if self.skipped else "FAILED" if self.error else "ok"
 
 
 class Application:

@@ -6,10 +6,10 @@ from copy import copy
 
 from kube import wait_for, wait_until_passes
 from release import Release
-from testkit.checks import expect
+from testkit.checks import Skipped, expect
 from testkit.net import Json
 from traffic import Backend, Sender, Writer
-from trial import Skipped, Trial, scenario
+from trial import Trial, scenario
 
 from . import converted
 from .monitors import ACCOUNT, SECONDS_TO_SCRAPE, STACK, Stack, check_targets, node_addresses

@@ -7,10 +7,10 @@ import time
 
 from kube import wait_for
 from release import METADATA, METADATA_LABELS, TIMEOUT, Release
-from testkit.checks import expect
+from testkit.checks import Skipped, expect
 from testkit.net import Json
 from traffic import Backend
-from trial import Skipped, Trial, scenario
+from trial import Trial, scenario
 
 
 def wait_for_rotation(trial: Trial, pod: str) -> None:

@@ -8,9 +8,9 @@ from contextlib import suppress
 
 from kube import ROOT, wait_for
 from release import Release
-from testkit.checks import Failed, expect
+from testkit.checks import Failed, Skipped, expect
 from traffic import Backend, Sender
-from trial import Row, Skipped, Trial, scenario
+from trial import Row, Trial, scenario
 
 RATES = ["500", "2000", "3000"]
 LIMIT = 1000

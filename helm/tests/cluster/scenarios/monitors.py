@@ -4,11 +4,11 @@ from urllib.parse import urlsplit
 
 from kube import wait_until_passes
 from release import Release
-from testkit.checks import expect
+from testkit.checks import Skipped, expect
 from testkit.net import Json
 from testkit.process import certificate
 from traffic import Backend
-from trial import Skipped, Trial, scenario
+from trial import Trial, scenario
 
 ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
 TOKEN = {"bearerTokenFile": f"{ACCOUNT}/token"}

@@ -6,11 +6,11 @@ from pathlib import Path
 
 from kube import wait_for, wait_until_passes
 from release import Release
-from testkit.checks import expect
+from testkit.checks import Skipped, expect
 from testkit.net import Json
 from testkit.programs import Prometheus
 from traffic import Backend
-from trial import Skipped, Trial, scenario
+from trial import Trial, scenario
 
 ROLES = ("node", "pod", "service", "endpoints", "endpointslice", "ingress")
 # Both sides read these rules, whose keys are the same in both configurations.

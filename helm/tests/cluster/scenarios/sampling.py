@@ -11,11 +11,11 @@ from pathlib import Path
 
 from kube import is_ready, wait_for
 from release import Release
-from testkit.checks import Failed
+from testkit.checks import Failed, Skipped
 from testkit.net import Json
 from testkit.programs import Jaeger
 from traffic import Backend
-from trial import Row, Skipped, Trial, scenario
+from trial import Row, Trial, scenario
 
 # These two equal those of pods/tracer.py.
 SPANS = 4

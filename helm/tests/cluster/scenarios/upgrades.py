@@ -7,9 +7,9 @@ from pathlib import Path
 import documents
 from kube import ROOT, is_ready, wait_for
 from release import CHART, TIMEOUT, Release
-from testkit.checks import Failed, expect
+from testkit.checks import Failed, Skipped, expect
 from traffic import Backend, Sender, Writer
-from trial import Skipped, Trial, scenario
+from trial import Trial, scenario
 
 # The default is the release 0.2.0.
 EARLIER = os.environ.get("BULKHEAD_OLD_REVISION", "30eee2b")
