@@ -121,7 +121,8 @@ async fn a_rejected_reload_is_listed_until_one_succeeds() {
 
     // The commands that read need only the address and the token of the rejected file.
     assert!(setup.run_ok(&["top", "--format", "json"]).contains("reload_rejected"));
-    setup.run_ok(&["logs"]);
+    let search = setup.run(&["logs"]);
+    assert!(String::from_utf8_lossy(&search.stderr).contains("no records match"), "{search:?}");
 
     // If the error is in the section `http`, a flag gives the address.
     let file = setup.write();
