@@ -61,7 +61,8 @@ fn unread_file(named: &[PathBuf]) -> Option<&'static str> {
     if !named.is_empty() {
         return None;
     }
-    ["./gateway.yaml", "./gateway.yml", "/etc/bulkhead/gateway.yaml"].into_iter().find(|file| Path::new(file).exists())
+    let mut usual_files = ["./gateway.yaml", "./gateway.yml"].into_iter().chain(super::locate::CONFIGURATIONS);
+    usual_files.find(|file| Path::new(file).exists())
 }
 
 fn memory_limits(config: &config::Config) -> impl Iterator<Item = (String, u64)> {

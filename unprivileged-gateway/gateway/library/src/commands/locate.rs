@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The configuration paths of the package and the NixOS module, and of the chart.
-const CONFIGURATIONS: [&str; 2] = ["/etc/bulkhead/gateway.yaml", "/etc/bulkhead/config"];
+pub(super) const CONFIGURATIONS: [&str; 2] = ["/etc/bulkhead/gateway.yaml", "/etc/bulkhead/config"];
 /// The storage directory of those installations and of `sudo make run`.
 const STORAGE: &str = "/var/lib/bulkhead";
 const CREDENTIALS: &str = "/run/credentials/bulkhead-gateway.service";
