@@ -39,8 +39,9 @@ pub(super) fn json_of(setup: &Setup, words: &[&str]) -> Value {
     serde_json::from_str(&setup.run_ok(&words)).expect("the output should be JSON")
 }
 
+/// Returns null until the first record has arrived.
 pub(super) fn causes(setup: &Setup) -> Value {
-    json_of(setup, &["usage"])["flows"][0].take()
+    json_of(setup, &["usage"])["flows"][0].clone()
 }
 
 pub(super) fn save(setup: &Setup, name: &str, text: &Value) -> PathBuf {
