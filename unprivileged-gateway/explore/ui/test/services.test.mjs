@@ -56,10 +56,7 @@ after(() => incident?.stop());
 
 test('the list and the calls have the incident and its exception', { skip }, async () => {
   const list = await output();
-  assert.match(
-    list,
-    /\nfront, orders and billing fail, since .*\n 100 % POST \/charge of billing: KeyError: vat, in /,
-  );
+  assert.match(list, /\nfront, orders and billing fail, since .*\n 100 % POST \/charge of billing: KeyError: vat, in /);
   assert.match(list, /\n about \d+ failed requests; (\d+) of \1 /);
   assert.match(list, /`gateway services billing` shows the details/);
   assert.match(await output('--calls'), /\norders billing .* more errors since [^]*\nbilling shop \(database\) /);
