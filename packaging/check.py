@@ -36,14 +36,15 @@ etc/bulkhead/gateway.yaml etc/bulkhead/probe.yaml usr/bin/gateway usr/bin/probe
 usr/lib/systemd/system/bulkhead-gateway.service usr/lib/systemd/system/bulkhead-probe.service
 usr/lib/systemd/system/bulkhead-probe.socket usr/lib/systemd/system/bulkhead-probe-containers.service
 usr/lib/sysctl.d/60-bulkhead.conf usr/lib/sysusers.d/bulkhead.conf
-usr/share/doc/bulkhead/docs/README.md usr/share/doc/bulkhead/docs/guides/converting.md
-usr/share/doc/bulkhead/README.md usr/share/doc/bulkhead/changelog.gz usr/share/doc/bulkhead/copyright
-usr/share/doc/bulkhead/NOTICES.gz
+usr/share/doc/bulkhead/changelog.gz usr/share/doc/bulkhead/copyright usr/share/doc/bulkhead/NOTICES.gz
 usr/share/bash-completion/completions/gateway usr/share/fish/vendor_completions.d/gateway.fish
 usr/share/zsh/vendor-completions/_gateway
 usr/share/bash-completion/completions/probe usr/share/fish/vendor_completions.d/probe.fish
 usr/share/zsh/vendor-completions/_probe
 """.split()
+MANUAL = ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "SECURITY.md", "helm/bulkhead/README.md"]
+MANUAL += [str(path.relative_to(ROOT)) for path in (ROOT / "docs").rglob("*") if path.is_file()]
+PACKAGED += [f"usr/share/doc/bulkhead/{path}" for path in MANUAL]
 errors = []
 
 
