@@ -130,7 +130,7 @@ def package(work):
     postinst_text = (control / "postinst").read_text()
     order = [
         postinst_text.find(words)
-        for words in ["systemd-sysusers bulkhead.conf", "sysctl.d/60-bulkhead.conf", "deb-systemd-invoke"]
+        for words in ["systemd-sysusers bulkhead.conf", "systemd-sysctl", "deb-systemd-invoke"]
     ]
     check(
         -1 not in order and order == sorted(order),
