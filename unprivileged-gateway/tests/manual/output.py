@@ -30,6 +30,7 @@ def stable_lines(command: str, output: str) -> list[str]:
     if command.startswith("gateway services"):
         # The rates, their order and the examined traces depend on the second of the query. The main lines do not.
         causes = [line for line in lines if re.match(r"100 % .*(KeyError|number of calls.*SELECT)", line)]
+        causes = [re.sub(r"in (\d+) of \1 failed", "in all failed", line) for line in causes]
         return lines[:1] + sorted(line.split()[0] for line in lines if re.match(r"\S+ [\d.]+ .* ms ", line)) + causes
     return lines
 
