@@ -84,6 +84,8 @@ def failing_pods(trial: Trial) -> None:
     require("ProbeNotSampling")
 
     (first, first_pod), (second, second_pod) = release.pods("collector").items()
+    # The replicas scrape the collector pods, so they report the stopped gateway as a target that is down.
+    trial.alerts.allow("CollectionIncomplete")
     # This image has neither program, so the container cannot start.
     trial.kubectl("set", "image", f"pod/{first}", f"gateway={trial.settings.python_image}")
     trial.kubectl("set", "image", f"pod/{second}", f"probe={trial.settings.python_image}")
