@@ -435,6 +435,7 @@ impl Log {
             rolls: visible.rolls,
             deleted: visible.deleted,
             failures: visible.failures,
+            refused_end: visible.refused.last().map_or(0, |(_, end)| *end),
         }
     }
 }

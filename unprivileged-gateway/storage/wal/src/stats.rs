@@ -58,4 +58,6 @@ pub struct Stats {
     pub deleted: u64,
     /// Segments that failed a write or a sync since this start.
     pub failures: u64,
+    /// The sequence number after the last frame that was refused because its commit failed, or 0.
+    pub refused_end: u64,
 }

@@ -92,6 +92,12 @@ impl Saved {
         position.copied().unwrap_or(u64::MAX)
     }
 
+    /// Whether the state in memory includes frames of a failed commit, which neither the file nor the WAL has.
+    fn lacks_refused_frames(&self, log: &wal::Log) -> bool {
+        let position = self.positions.as_ref().and_then(|positions| positions.get(log.name()));
+        position.is_some_and(|position| *position < log.stats().refused_end)
+    }
+
     /// Whether a WAL needs a new checkpoint. `may_unpin` says that [`UNPIN_RATE`] allows one.
     fn is_outdated(&self, log: &wal::Log, space: &wal::Space, may_unpin: bool) -> bool {
         let name = log.name();
@@ -105,7 +111,8 @@ impl Saved {
 
         let is_closed = grown > 0 && log.stats().closed.is_some();
         let is_overdue = may_unpin && log.is_held_by_pin();
-        is_closed || is_overdue || grown >= space.segment_bytes(name).max(factor * self.file_bytes)
+        let has_grown = grown >= space.segment_bytes(name).max(factor * self.file_bytes);
+        is_closed || is_overdue || has_grown || self.lacks_refused_frames(log)
     }
 }
 
@@ -272,6 +279,15 @@ impl Derived {
         if is_due {
             drop(saved);
             self.save();
+        }
+    }
+
+    /// Whether points must wait for the next checkpoint, because a crash would take back values that they include.
+    pub(super) fn awaits_checkpoint(&self) -> bool {
+        match self.saved.try_lock() {
+            Some(saved) => self.store.logs().any(|shard| saved.lacks_refused_frames(&shard.log)),
+            // A checkpoint is being written, and the caller must not block.
+            None => self.store.logs().any(|shard| shard.log.stats().refused_end > 0),
         }
     }
 

@@ -502,7 +502,7 @@ impl Derived {
         }
 
         let mut exports = std::mem::take(ended);
-        if !self.is_export_blocked() {
+        if !self.is_export_blocked() && (is_last || !self.awaits_checkpoint()) {
             for (stage, schedule) in schedules {
                 if schedule.advance_if_due(is_forced) {
                     instruments.export(stage, entry.at, &mut exports);

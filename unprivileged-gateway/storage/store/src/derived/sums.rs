@@ -167,11 +167,11 @@ impl Derived {
         }
     }
 
-    /// Notes the memory in use, and finds the due sums. Returns `None` during the pause after a restart.
+    /// Notes the memory in use, and finds the due sums. Returns `None` while points must wait.
     fn begin_export_of_sums(&self, now_ms: u64) -> Option<Due> {
         let sums = &mut *self.sums.lock();
         self.note_memory(sums);
-        if now_ms < sums.resumes_ms {
+        if now_ms < sums.resumes_ms || self.awaits_checkpoint() {
             return None;
         }
         let Sums { aggregator, stages, .. } = sums;

@@ -38,6 +38,12 @@ fn a_failed_write_adds_at_most_its_own_request_once_more() {
     crate::for_each_seed("0..20", |seed| run_with(seed, true));
 }
 
+/// In this seed, a gateway crashes after a failed write, and before the sender has repeated its request.
+#[test]
+fn a_crash_after_a_failed_write_takes_back_no_point() {
+    assert_eq!(run_with(5158, true), Ok(()));
+}
+
 /// In these seeds, a delayed sample precedes a reset, or a sample reaches a restarted owner before its sum.
 #[test]
 #[ignore = "slow"]
