@@ -128,7 +128,8 @@ export async function startGateway({ hasView = true, sections, args = [], env } 
   return { url, directory, file, config, flags, run, get, post, send, logs, stop };
 }
 
-export async function startIncident({ hasView = true } = {}) {
+/** All log lines are in one request, of which the Usage page reads every line however little CPU time it gets. */
+export async function startIncident({ hasView = true, moreLogs } = {}) {
   const started = await startGateway({ hasView });
   const { run, send, logs } = started;
   const spans = (name, list) =>
@@ -151,6 +152,7 @@ export async function startIncident({ hasView = true } = {}) {
         attributes: exception,
       }),
     ],
+    ...moreLogs,
   });
   const failure = { status: { code: 2, message: 'refused' }, attributes: pairs({ 'http.status_code': 502 }) };
   await spans('import', [

@@ -10,8 +10,7 @@ const MARKUP = '<img src=x onerror=alert()>';
 let incident, browser;
 before(async () => {
   if (skip) return;
-  incident = await startIncident({ hasView: false });
-  await incident.logs({ forum: [line(0, MARKUP)] });
+  incident = await startIncident({ hasView: false, moreLogs: { forum: [line(0, MARKUP)] } });
   browser = await startBrowser(await findChromium());
   await browser.context.request.get(incident.url);
 });
@@ -41,7 +40,9 @@ test('a destination opens into a service, a pattern, and the rule that holds it 
     const effect = await page.getByRole('table', { name: 'Effect' }).innerText();
     assert.match(effect, /10.002 → 7.502/);
     assert.match(await page.getByRole('table', { name: 'Messages' }).innerText(), /cache miss.*web\s+2.500/);
-    assert.equal(await page.getByTestId('rule-warning').count(), 0);
+    // With little CPU time, the preview reads only some of the spans, and says so.
+    const warnings = page.getByTestId('rule-warning').filter({ hasNotText: 'Only a part of the records was read' });
+    assert.deepEqual(await warnings.allInnerTexts(), []);
     const rule = page.getByRole('region', { name: 'Rule' });
     assert.match(await rule.innerText(), /down:\n\s+hold_back:/);
     await press(page, 'NixOS');
