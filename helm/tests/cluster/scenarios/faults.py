@@ -95,6 +95,8 @@ def failing_pods(trial: Trial) -> None:
         require("CollectorDown", job=job, node=first_pod["spec"]["nodeName"])
     down = {alert["node"] for alert in trial.alerts.fired() if alert["alertname"] == "CollectorDown"}
     trial.check(len(down) == 1, f"CollectorDown names {down}")
+    kinds = {alert["kind"] for alert in trial.alerts.fired() if alert["alertname"] == "CollectionIncomplete"}
+    trial.check(kinds <= {"target_down"}, f"CollectionIncomplete has the kinds {kinds}")
 
     is_early = any(alert["alertname"] == "ReplicasAbsent" for alert in trial.alerts.fired())
     trial.check(not is_early, "ReplicasAbsent has fired while the replicas ran")
