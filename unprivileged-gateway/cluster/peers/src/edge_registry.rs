@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use store::private_file;
 use telemetry::{Telemetry, unix_ms};
@@ -75,7 +76,7 @@ pub struct EdgeRegistry {
     path: Option<PathBuf>,
     names: Mutex<BTreeMap<String, Decisions>>,
     changes: watch::Sender<()>,
-    saving: tokio::sync::Mutex<()>,
+    saving: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl EdgeRegistry {
@@ -206,13 +207,18 @@ impl EdgeRegistry {
 
     /// Returns when the file is synced. A gateway that has never had an edge gets no file.
     pub(crate) async fn save(&self) -> io::Result<()> {
-        let _turn = self.saving.lock().await;
+        let turn = self.saving.clone().lock_owned().await;
         let snapshot = self.snapshot();
         let is_needed = |path: &PathBuf| !snapshot.names.is_empty() || !snapshot.edges.is_empty() || path.exists();
         let Some(path) = self.path.clone().filter(is_needed) else { return Ok(()) };
 
         let bytes = serde_json::to_vec(&snapshot)?;
-        tokio::task::spawn_blocking(move || private_file::replace(&path, &bytes)).await?
+        // The write continues if the caller is cancelled, and the next one must wait for it all the same.
+        let write = move || {
+            let _turn = turn;
+            private_file::replace(&path, &bytes)
+        };
+        tokio::task::spawn_blocking(write).await?
     }
 }
 
@@ -270,6 +276,26 @@ mod tests {
 
         std::fs::write(dir.path().join(FILE), "{").unwrap();
         assert!(open().is_err());
+    }
+
+    #[test]
+    fn a_cancelled_save_keeps_the_next_one_waiting_until_it_has_written() {
+        let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
+        let _entered = runtime.enter();
+        let dir = tempfile::tempdir().unwrap();
+        let registry = EdgeRegistry::open(dir.path(), Telemetry::new()).unwrap();
+        registry.revoke("north");
+
+        // The write cannot begin while the only thread is taken.
+        let (release, released) = std::sync::mpsc::channel::<()>();
+        runtime.spawn_blocking(move || released.recv());
+        let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+        assert!(std::pin::pin!(registry.save()).poll(&mut context).is_pending());
+        assert!(registry.saving.try_lock().is_err());
+
+        drop(release);
+        drop(runtime.block_on(registry.saving.lock()));
+        assert!(dir.path().join(FILE).exists());
     }
 
     #[test]
