@@ -21,6 +21,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
+use telemetry::problems::{Finding, Kind, Raised};
 use telemetry::{now, now_ns};
 use wal::{Durability, ReadError};
 use xxhash_rust::xxh3::xxh3_64;
@@ -83,6 +84,8 @@ pub(super) struct Saved {
     passed_bytes: BTreeMap<String, u64>,
     written_at: Option<Instant>,
     failed_at: Option<Instant>,
+    /// It is listed from a failed attempt until the next successful one.
+    problem: Option<Raised>,
 }
 
 impl Saved {
@@ -128,6 +131,15 @@ fn replay_values(measured: &mut Measured, readers: &mut [Entries], until: Option
         }
     }
     Ok(())
+}
+
+fn not_saved(error: &io::Error) -> Finding {
+    let text = format!(
+        "cannot be saved: {error}; the WALs keep their new records, and the points of the stages `sum` and `metric` \
+         may wait"
+    );
+    let remedy = "Check the free space and the health of the disk at `storage.path`.";
+    Finding::new(Kind::MetricsIncomplete, format!("the state of derived metrics in {FILE}"), text, remedy)
 }
 
 fn push_block(file: &mut Vec<u8>, block: Block) {
@@ -308,6 +320,7 @@ impl Derived {
                 if saved.failed_at.replace(now()).is_none() {
                     tracing::error!(%error, "cannot write {FILE}; the WALs keep their new records until that succeeds");
                 }
+                saved.problem = Some(self.store.telemetry().problems().raise(not_saved(&error)));
             }
         }
     }
@@ -400,6 +413,7 @@ impl Derived {
             passed_bytes,
             written_at: Some(now()),
             failed_at: None,
+            problem: None,
         })
     }
 }

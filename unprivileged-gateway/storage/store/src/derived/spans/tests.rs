@@ -233,3 +233,26 @@ async fn a_frame_with_too_many_spans_is_refused_from_an_edge_and_never_read_from
     member.sync();
     assert!(frame_codec::open(&member.frames(Signal::Traces)[0]).is_err());
 }
+
+#[tokio::test]
+async fn a_state_that_cannot_be_saved_is_a_problem_until_it_is_saved() {
+    let member = Member::new();
+    let subjects = || -> Vec<String> {
+        let problems = member.storage.store.telemetry().problems();
+        problems.update("node", Default::default(), &|_| true, telemetry::problems::Moment::now());
+        problems.list().problems.into_iter().map(|problem| problem.subject).collect()
+    };
+    member.receive(3);
+    member.sync();
+    member.counted().await;
+
+    let file = member.directory.path().join("wal/derived.bin");
+    std::fs::remove_file(&file).unwrap();
+    std::fs::create_dir(&file).unwrap();
+    member.storage.derived.save();
+    assert_eq!(subjects(), ["the state of derived metrics in derived.bin"]);
+
+    std::fs::remove_dir(&file).unwrap();
+    member.storage.derived.save();
+    assert_eq!(subjects(), [""; 0]);
+}
