@@ -9,7 +9,7 @@ use std::path::Path;
 /// written it.
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let directory = File::open(path.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new(".")))?;
-    let new = path.with_extension("new");
+    let new = path.with_added_extension("new");
 
     // A link that the directory's owner has left under this name must not be followed.
     let _ = fs::remove_file(&new);
@@ -24,4 +24,21 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.sync_all()?;
     fs::rename(&new, path)?;
     directory.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A core writes both `edges` and `edges.json`.
+    #[test]
+    fn a_file_with_the_same_stem_can_be_replaced_at_the_same_time() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
+        fs::write(path("edges.new"), "other").unwrap();
+
+        replace(&path("edges.json"), b"{}").unwrap();
+        assert_eq!(fs::read(path("edges.json")).unwrap(), b"{}");
+        assert_eq!(fs::read(path("edges.new")).unwrap(), b"other");
+    }
 }
