@@ -204,13 +204,14 @@ impl VisibleState {
             return spares;
         }
 
+        let memory_before = self.group_memory;
         self.keep_group(group, next_seq, &mut spares);
 
         // The search index has no cursor, but needs its frames as a destination does.
         let passed = self.followed_from.map_or(passed, |seq| seq.min(passed));
         while let Some(oldest) = self.groups.front() {
-            let needs_buffer = spares.is_empty();
-            if !self.should_evict(oldest, limit, passed, needs_buffer) {
+            let needs_room = spares.is_empty() || self.group_memory > memory_before;
+            if !self.should_evict(oldest, limit, passed, needs_room) {
                 break;
             }
             let evicted = self.remove_oldest_group();
@@ -250,13 +251,14 @@ impl VisibleState {
         }));
     }
 
-    fn should_evict(&self, oldest: &SyncedGroup, limit: usize, passed: u64, needs_buffer: bool) -> bool {
+    fn should_evict(&self, oldest: &SyncedGroup, limit: usize, passed: u64, needs_room: bool) -> bool {
         let is_needed = oldest.next_seq > passed;
         if is_needed {
             return self.filled_bytes > limit || self.group_memory > NEEDED_MEMORY_FACTOR * limit;
         }
-        // Each commit needs one buffer. If it takes that of a finished group, the memory follows the readers' lag.
-        self.group_memory > limit || (needs_buffer && self.group_memory - oldest.capacity >= limit / KEPT_DIVISOR)
+        // Each commit needs one buffer, and room for its group. If it takes both from finished groups, the memory
+        // follows the readers' lag.
+        self.group_memory > limit || (needs_room && self.group_memory - oldest.capacity >= limit / KEPT_DIVISOR)
     }
 
     pub(crate) fn remove_oldest_group_if(

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 /// The size from which entries are compressed. It leaves room for the last entry in snappy's block.
 pub(super) const BLOCK_BYTES: usize = BLOCK - (4 << 10);
-/// Capacity that a stream's buffers may keep between pushes, so that one huge line does not hold its memory forever.
+/// Capacity that the compressed blocks may keep between pushes, so that one huge line does not hold its memory forever.
 const KEPT_BYTES: usize = 2 * BLOCK;
 
 /// The totals of some entries of a stream.
@@ -114,10 +114,11 @@ impl Stream {
 
     /// Resets the stream for another label set, and keeps its buffers.
     pub(super) fn clear(&mut self) {
-        for buffer in [&mut self.entries, &mut self.packed] {
-            buffer.clear();
-            buffer.shrink_to(KEPT_BYTES);
-        }
+        // The entries rarely exceed a block, but their buffer has grown by doubling.
+        self.entries.clear();
+        self.entries.shrink_to(BLOCK);
+        self.packed.clear();
+        self.packed.shrink_to(KEPT_BYTES);
         self.blocks.clear();
         (self.open, self.labels) = Default::default();
     }

@@ -2,6 +2,7 @@
 //! Guarantee: every frame is read back in order.
 
 use std::sync::Arc;
+use wal::simulated_disk::SimulatedDisk;
 use wal::*;
 
 fn numbers(seed: u64) -> Box<dyn FnMut() -> u64 + Send> {
@@ -150,6 +151,24 @@ fn a_segment_with_frames_is_rolled_after_a_minute_and_an_empty_one_is_not() {
     assert_eq!(log.stats().segments, before);
     assert!(log.commit(11 * ROLL_AGE_NS + 1).unwrap().wrote());
     assert_eq!(log.stats().segments, before + 1);
+}
+
+/// The large buffer is used again and again, and each small group is copied out of it.
+#[test]
+fn groups_that_every_destination_has_passed_do_not_accumulate_after_a_large_one() {
+    let disk = Arc::new(SimulatedDisk::new(1));
+    let options =
+        LogOptions { tail_bytes: 800_000, segment_bytes: 8 << 20, ..options(&Space::new(1 << 30, &["logs"]), 1) };
+    let (log, _) = Log::open(disk, options, 0).unwrap();
+    log.register(&[destination("a")], 1).unwrap();
+    let id = log.stats().destinations.remove(0).id;
+
+    for (number, bytes) in (0..).zip([60_000].into_iter().chain([10_000; 200])) {
+        let seq = append(&log, number, bytes);
+        assert!(log.commit(2).unwrap().below() > seq);
+        log.advance(&id, seq + 1, 3, 0);
+        assert!(log.memory_bytes() < 400_000, "{} bytes after {number} commits", log.memory_bytes());
+    }
 }
 
 #[test]
