@@ -310,7 +310,7 @@ impl Default for Storage {
         Storage {
             path: PathBuf::new(),
             max: 8 << 30,
-            commit_window: Duration::from_millis(35),
+            commit_window: Duration::from_millis(32),
             compress: false,
             shards: 1,
             retain: BTreeMap::new(),

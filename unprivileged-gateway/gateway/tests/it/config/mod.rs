@@ -76,7 +76,7 @@ fn without_a_file_everything_stays_on_this_machine() -> Test {
     assert_eq!((node.name.as_str(), process), ("n1", Vec::new()));
     assert_eq!((span_metrics, service_graph), (None, None));
     assert_eq!(storage.path, Path::new("/home/someone/.local/state/bulkhead"));
-    assert_eq!((storage.max, storage.commit_window), (8 << 30, Duration::from_millis(35)));
+    assert_eq!((storage.max, storage.commit_window), (8 << 30, Duration::from_millis(32)));
     assert_eq!(memory.budget, 64 << 20);
     assert_eq!(http.listen.to_string(), "127.0.0.1:12345");
     let otlp = receive.otlp.ok_or("`receive.otlp` is missing")?;
@@ -226,7 +226,7 @@ fn a_later_layer_wins_and_every_value_has_its_origin() -> Test {
     assert_eq!(row("storage.path"), Some(("/env", "env", "BULKHEAD_STORAGE")));
     assert_eq!(row("send.otlp.tempo.timeout"), Some(("3s", "flag", "--set")));
     assert_eq!(row("storage.retain.logs"), Some(("2h", "flag", "--set")));
-    assert_eq!(row("storage.commit_window"), Some(("35ms", "default", "")));
+    assert_eq!(row("storage.commit_window"), Some(("32ms", "default", "")));
     assert_eq!(row("node.name"), Some(("n1", "default", "host name")));
     assert_eq!(row("receive.otlp").map(|(value, layer, _)| (value, layer)), Some(("{}", "file")));
     let (value, layer, place) = row("storage.max").ok_or("`storage.max` has no row")?;
