@@ -1,0 +1,63 @@
+//! Makes the linker place the functions that a running gateway uses together.
+//!
+//! The kernel reads and maps an executable in pieces of 64 KiB or more. The used functions are a fifth of the code, but
+//! without this they would lie in nearly every piece.
+//!
+//! Each line of `used-functions.txt` is the beginning of some symbols. Empty lines separate its groups, within which
+//! the functions keep the compiler's order. A function that is renamed or not listed stays in `.text`, which costs only
+//! memory. Limitation: gold and mold do not accept the script, and then place all functions as usual.
+
+use std::error::Error;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::{env, fs};
+
+const LIST: &str = "used-functions.txt";
+
+fn main() -> Result<(), Box<dyn Error>> {
+    println!("cargo::rerun-if-changed={LIST}");
+    // Matching the names takes some seconds, which the profiles for tests are spared.
+    if env::var("PROFILE")? != "release" {
+        return Ok(());
+    }
+
+    let out_dir = PathBuf::from(env::var("OUT_DIR")?);
+    let script = out_dir.join("used-functions.ld");
+    fs::write(&script, linker_script(&fs::read_to_string(LIST)?))?;
+
+    let argument = format!("-T{}", script.display());
+    if linker_accepts(&argument, &out_dir)? {
+        println!("cargo::rustc-link-arg-bins={argument}");
+    } else {
+        println!("cargo::warning=the linker does not accept {argument}, so the gateway will map more of its code");
+    }
+    Ok(())
+}
+
+/// Each function is in a section of its own, which has its symbol in its name.
+fn linker_script(list: &str) -> String {
+    let mut script = String::from("SECTIONS {\n.text.used : {\n");
+    for group in list.split("\n\n") {
+        let prefixes = group.lines().filter(|line| !line.starts_with('#'));
+        let patterns: String = prefixes.map(|prefix| format!(".text.{prefix}*\n")).collect();
+        if !patterns.is_empty() {
+            script += &format!("*(\n{patterns})\n");
+        }
+    }
+    // These are the functions with `#[cold]`. Many of them run now and then, such as those that grow a collection.
+    script + "*(.text.unlikely.*)\n}\n} INSERT BEFORE .text;\n"
+}
+
+/// Links an empty program with the compiler, the linker and the flags of this build.
+fn linker_accepts(argument: &str, out_dir: &Path) -> Result<bool, Box<dyn Error>> {
+    let source = out_dir.join("empty.rs");
+    fs::write(&source, "fn main() {}")?;
+
+    let mut rustc = Command::new(env::var("RUSTC")?);
+    rustc.arg(source).arg("--out-dir").arg(out_dir).args(["--target", &env::var("TARGET")?]);
+    rustc.args(env::var("CARGO_ENCODED_RUSTFLAGS")?.split_terminator('\x1f'));
+    if let Ok(linker) = env::var("RUSTC_LINKER") {
+        rustc.arg(format!("-Clinker={linker}"));
+    }
+    Ok(rustc.arg(format!("-Clink-arg={argument}")).stdout(Stdio::null()).status()?.success())
+}
