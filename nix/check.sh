@@ -11,6 +11,10 @@ unit_tests() { cargo test --offline --lib --profile ci --no-fail-fast "$@" -- --
 # contents PROGRAM PACKAGE NOTICES
 contents() {
     [[ $(readelf --notes "$2/bin/$1") == *"Build ID"* ]] || { echo "error: $1 has no build ID" >&2 && exit 1; }
+    if [[ $1 == gateway && $(readelf --sections --wide "$2/bin/$1") != *" .text.used "* ]]; then
+        echo "error: the linker has not placed the used functions of $1 together; see its build.rs" >&2
+        exit 1
+    fi
     ls "$2"/share/man/man?/"$1".* "$2"/share/bash-completion/completions/"$1"*
     grep -m 1 '^serde .*: MIT OR Apache-2.0' "$3/usr/share/doc/bulkhead/NOTICES"
 }

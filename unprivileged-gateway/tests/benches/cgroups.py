@@ -9,6 +9,8 @@ from contextlib import suppress
 from pathlib import Path
 
 V1, V2 = Path("/sys/fs/cgroup/memory"), Path("/sys/fs/cgroup")
+# `reclaim` asks for this fraction of the inactive file pages.
+RECLAIMED_DIVISOR = 2
 
 
 class MemoryCgroup:
@@ -41,5 +43,25 @@ class MemoryCgroup:
         """Returns NaN if there is no cgroup."""
         if not self.usage.exists():
             return float("nan")
+        return (int(self.usage.read_text()) - self.inactive_file_bytes()) / (1 << 20)
+
+    def inactive_file_bytes(self) -> int:
         stats = dict(line.split() for line in (self.directory / "memory.stat").read_text().splitlines())
-        return (int(self.usage.read_text()) - int(stats["inactive_file"])) / (1 << 20)
+        return int(stats["inactive_file"])
+
+    def reclaim(self) -> None:
+        """Makes the kernel look for pages to reclaim, as it does when a node's page cache has filled its memory.
+
+        Until then, all code counts as inactive. The kernel activates the code that it finds to be mapped and accessed.
+        """
+        if not self.usage.exists():
+            return
+        amount = self.inactive_file_bytes() // RECLAIMED_DIVISOR
+        # The write fails if the kernel reclaims less, for which it has looked at all pages.
+        with suppress(OSError):
+            if not self.is_v1:
+                (self.directory / "memory.reclaim").write_text(str(amount))
+                return
+            limit = self.directory / "memory.limit_in_bytes"
+            limit.write_text(str(int(self.usage.read_text()) - amount))
+            limit.write_text("-1")

@@ -141,6 +141,8 @@ def measure(stage: Stage, settings: Namespace, load: Load) -> Row:
     row = meter.read() | {"working_set_mib": cgroup.working_set_mib(), "idle_mib": idle_mib}
     lag_s = warm_up_s + row["seconds"] - stage.arrived() / load.rate
     row |= finish(stage, generator, TAIL_S)
+    cgroup.reclaim()
+    row["reclaimed_mib"] = cgroup.working_set_mib()
     expect(settings.short or lag_s <= LAG_MAX_S, f"delivery was {lag_s:.1f} s behind")
     return row | {"load": load.title, "lag_s": lag_s, "cpu_s_per_m": row["cpu_s"] / row["seconds"] / load.rate * 1e6}
 

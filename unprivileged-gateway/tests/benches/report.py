@@ -48,7 +48,7 @@ CLUSTER = {
     "bulkhead / system": "{ratio} {ratio_range}",
     "peak MiB (anon)": "{VmHWM:.0f} ({RssAnon:.0f})",
     "mapped MiB": "{RssFile:.0f}",
-    "working set MiB": "{working_set_mib:.0f}",
+    "working set MiB (after a reclaim)": "{working_set_mib:.0f} ({reclaimed_mib:.0f})",
     "MiB at the start": "{idle_mib:.0f}",
     "bytes sent per record": "{wire_bytes_per_line:.0f}",
     "ack p50 / p99 ms": "{ack_p50_ms:.1f} / {ack_p99_ms:.1f}",

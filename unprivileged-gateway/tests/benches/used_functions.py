@@ -19,7 +19,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from report import ROOT
-from testkit.checks import Failed, expect
+from testkit.checks import Failed
 from testkit.process import output
 
 LIST = ROOT / "unprivileged-gateway/gateway/used-functions.txt"
@@ -35,7 +35,9 @@ SCENARIOS = {
     "pod-logs": "--short --line-rate 5000 --rotate-mib 1",
     "hop": "--short",
 }
-VALGRIND = "valgrind --tool=none --fair-sched=yes --vex-guest-chase=no --trace-flags=10000000 --trace-notbelow=999999999"
+VALGRIND = "valgrind --tool=none --fair-sched=yes --vex-guest-chase=no"
+# These flags log one line for each piece of code, and no details.
+VALGRIND += " --trace-flags=10000000 --trace-notbelow=999999999"
 # A shortened name may match this much unused code. More gives a shorter list, and more resident memory.
 UNUSED_PER_USED_BYTE = 0.15
 # Names with this many unused bytes for each used one get a group of their own, so that they do not spread the others.
@@ -50,7 +52,7 @@ class Function:
 
 
 def stable_name(symbol: str) -> str:
-    """Removes the hash at the end of a symbol, and replaces the hashes of crates with `*`. They differ between builds."""
+    """Removes a symbol's hash, and replaces the hashes of crates with `*`, because they differ between builds."""
     symbol = re.sub(r"17h[0-9a-f]{16}E.*|(\.llvm)?\.\d+$", "", symbol)
     return re.sub(r"Cs[0-9A-Za-z]{8,12}_", "Cs*_", symbol)
 
@@ -85,9 +87,13 @@ def trace(bin_dir: Path, scenario: str) -> set[int]:
         print(*re.findall(r"^  .*", result.stdout, re.MULTILINE), result.stderr, sep="\n", end="")
 
         logs = "".join(log.read_text(errors="replace") for log in directory.glob("*.log"))
-    addresses = re.findall(rf" {re.escape(str(gateway))}\+0x([0-9a-f]+)$", logs, re.MULTILINE)
-    expect(bool(addresses), f"Valgrind has logged no code of {gateway}")
-    return {int(address, 16) for address in addresses}
+
+    # Valgrind gives the address within the executable only for `.text`. It loads it at the same address in each run.
+    in_text = re.search(rf"\] (0x\w+) .* {re.escape(str(gateway))}\+(0x\w+)$", logs, re.MULTILINE)
+    if not in_text:
+        raise Failed(f"Valgrind has logged no code of {gateway}")
+    base = int(in_text[1], 16) - int(in_text[2], 16)
+    return {int(address, 16) - base for address in re.findall(r"\[tid \d+\] (0x\w+)", logs)}
 
 
 def functions_at(addresses: set[int], functions: list[Function]) -> set[Function]:
@@ -148,7 +154,7 @@ def main(bin_dir: Path) -> None:
         prefixes = choose_prefixes(used, usage)
         dense = [prefix for prefix in prefixes if not usage.is_sparse(prefix)]
         sparse = [prefix for prefix in prefixes if usage.is_sparse(prefix)]
-        for title, group in ((scenario, dense), (f"{scenario}: generic functions, of which it uses few copies", sparse)):
+        for title, group in ((scenario, dense), (f"{scenario}: generic functions with many unused copies", sparse)):
             if group:
                 text += "\n".join([f"\n# {title}", *group, ""])
 
