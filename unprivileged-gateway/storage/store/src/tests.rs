@@ -337,3 +337,35 @@ fn saving_an_empty_state_removes_the_sums_of_an_earlier_version() {
     storage.derived.save();
     assert_eq!((disk.content("summed.bin"), disk.content("derived.bin")), (None, None));
 }
+
+#[test]
+fn points_wait_for_a_checkpoint_if_the_write_of_their_records_fails() {
+    let start = std::time::Instant::now();
+    telemetry::clock::simulate(start, 1_800_000_000_000_000_000);
+    let mut config = config(&["a"], json!({}));
+    config.process =
+        serde_json::from_value(json!([{ "name": "lines", "signal": "logs", "metric": { "name": "lines" } }])).unwrap();
+    let volume = SimulatedVolume::new(1);
+    let storage = open_on(&volume, &config);
+    storage.intake.set_stages(crate::process::Stages::new(&config, &Default::default()).unwrap());
+    let export = || {
+        let mut export = pin!(storage.intake.export_stage_metrics(false));
+        while export.as_mut().now_or_never().is_none() {
+            storage.store.logs().for_each(|shard| shard.committer.commit_now());
+        }
+        shard(&storage, Signal::Metrics).log.reader(0).read(usize::MAX).unwrap().frames.iter().any(|it| it.items > 0)
+    };
+
+    // This is a resource with a scope with one empty record.
+    storage.intake.append(&request(Signal::Logs, vec![10, 4, 18, 2, 18, 0]), None).unwrap();
+    volume.directory("logs").set_read_only(true);
+    telemetry::clock::simulate(start + Duration::from_secs(120), 1_800_000_120_000_000_000);
+    assert!(!export(), "the point includes a line that is neither in the WAL nor in the checkpoint");
+    assert!(!export());
+
+    volume.directory("logs").set_read_only(false);
+    shard(&storage, Signal::Logs).log.reopen(telemetry::now_ns()).unwrap();
+    assert!(!export());
+    storage.derived.save_if_due();
+    assert!(export());
+}

@@ -133,13 +133,15 @@ fn replay_values(measured: &mut Measured, readers: &mut [Entries], until: Option
     Ok(())
 }
 
-fn not_saved(error: &io::Error) -> Finding {
-    let text = format!(
-        "cannot be saved: {error}; the WALs keep their new records, and the points of the stages `sum` and `metric` \
-         may wait"
-    );
+fn not_saved(error: &io::Error, has_checkpoint: bool) -> Finding {
+    let effect = if has_checkpoint {
+        "the WALs cannot delete their new segments, and the points of the stages `sum` and `metric` may wait"
+    } else {
+        "requests that the stages `sum` and `metric` count are refused"
+    };
+    let text = format!("cannot be saved, so {effect}: {error}");
     let remedy = "Check the free space and the health of the disk at `storage.path`.";
-    Finding::new(Kind::MetricsIncomplete, format!("the state of derived metrics in {FILE}"), text, remedy)
+    Finding::new(Kind::MetricsIncomplete, FILE, text, remedy)
 }
 
 fn push_block(file: &mut Vec<u8>, block: Block) {
@@ -317,10 +319,11 @@ impl Derived {
                 *saved = new;
             }
             Err(error) => {
+                let finding = not_saved(&error, saved.positions.is_some());
                 if saved.failed_at.replace(now()).is_none() {
-                    tracing::error!(%error, "cannot write {FILE}; the WALs keep their new records until that succeeds");
+                    tracing::error!("{FILE} {}", finding.problem.text);
                 }
-                saved.problem = Some(self.store.telemetry().problems().raise(not_saved(&error)));
+                saved.problem = Some(self.store.telemetry().problems().raise(finding));
             }
         }
     }

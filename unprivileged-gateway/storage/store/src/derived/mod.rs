@@ -71,8 +71,8 @@ impl Schedule {
 struct Measured {
     instruments: Instruments,
     schedules: BTreeMap<String, Schedule>,
-    /// The last values of the series that a reload has ended.
-    ended: Vec<Export>,
+    /// The last values of the series that a reload has ended, and points that wait for a checkpoint.
+    unwritten: Vec<Export>,
     /// Whether anything has been counted since the last forced export.
     has_changed: bool,
     signals: BTreeSet<Signal>,
@@ -184,7 +184,7 @@ impl Derived {
         let measured = Measured {
             instruments: Instruments::new(fastrand::u64(..)),
             schedules: BTreeMap::new(),
-            ended: Vec::new(),
+            unwritten: Vec::new(),
             has_changed: false,
             signals: BTreeSet::new(),
         };
@@ -305,11 +305,11 @@ impl Derived {
     }
 
     fn configure_measured(&self, config: &Config) {
-        let Measured { instruments, schedules, ended, signals, .. } = &mut *self.measured.lock();
+        let Measured { instruments, schedules, unwritten, signals, .. } = &mut *self.measured.lock();
         *signals = config.process.iter().filter(|it| it.metric.is_some()).flat_map(|it| it.signal.iter()).collect();
         let node = self.store.directory().node().to_string();
         let last_values = instruments.configure(config.instruments(&node), now_ns());
-        ended.extend(last_values);
+        unwritten.extend(last_values);
 
         let earlier = std::mem::take(schedules);
         for stage in &config.process {
@@ -480,10 +480,16 @@ impl Derived {
         }
 
         // A point must not include values that a crash could take back.
+        let mut has_failed = false;
         for receipt in newest_frames {
             self.store.urge(receipt);
-            let _ = self.store.wait_synced(receipt).await;
+            has_failed |= self.store.wait_synced(receipt).await.is_err();
         }
+        if has_failed && self.must_wait_for_checkpoint(is_last) {
+            self.measured.lock().unwritten.splice(..0, exports);
+            return;
+        }
+
         let frames = exports.into_iter().map(|export| frame_of(export, Source::Process)).collect();
         let last_group = self.append_in_groups(frames, append).await;
         if let Ok(log) = self.store.log_for(Signal::Metrics) {
@@ -493,16 +499,22 @@ impl Derived {
         self.sync_and_count_exports(last_group).await;
     }
 
+    /// The last points never wait, because the shutdown saves the checkpoint only after them.
+    fn must_wait_for_checkpoint(&self, is_last: bool) -> bool {
+        !is_last && self.awaits_checkpoint()
+    }
+
     fn take_due_exports(&self, is_last: bool) -> DueExports {
         let mut entry = Entry { at: now_ns(), ..Entry::default() };
-        let Measured { instruments, schedules, ended, has_changed, .. } = &mut *self.measured.lock();
+        let Measured { instruments, schedules, unwritten, has_changed, .. } = &mut *self.measured.lock();
         let is_forced = is_last && *has_changed;
         if is_forced {
             *has_changed = false;
         }
 
-        let mut exports = std::mem::take(ended);
-        if !self.is_export_blocked() && (is_last || !self.awaits_checkpoint()) {
+        let must_wait = self.must_wait_for_checkpoint(is_last);
+        let mut exports = if must_wait { Vec::new() } else { std::mem::take(unwritten) };
+        if !must_wait && !self.is_export_blocked() {
             for (stage, schedule) in schedules {
                 if schedule.advance_if_due(is_forced) {
                     instruments.export(stage, entry.at, &mut exports);

@@ -250,7 +250,7 @@ async fn a_state_that_cannot_be_saved_is_a_problem_until_it_is_saved() {
     std::fs::remove_file(&file).unwrap();
     std::fs::create_dir(&file).unwrap();
     member.storage.derived.save();
-    assert_eq!(subjects(), ["the state of derived metrics in derived.bin"]);
+    assert_eq!(subjects(), ["derived.bin"]);
 
     std::fs::remove_dir(&file).unwrap();
     member.storage.derived.save();
