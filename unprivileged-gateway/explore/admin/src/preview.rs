@@ -67,8 +67,11 @@ pub(super) async fn diff(
         .map_err(|e| ApiError::bad(format!(r#"the request body must be {{"files": [[NAME, TEXT]]}}: {e}"#)))?;
     let permit = app.wal_searches.clone().acquire_owned().await;
     let own = app.clone();
-    let (mut response, change) = blocking(move || preview(&own.parts, &candidate)).await??;
-    drop(permit);
+    let (mut response, change) = blocking(move || {
+        let _permit = permit;
+        preview(&own.parts, &candidate)
+    })
+    .await??;
     if let Some(change) = change {
         let (effect, sums) = effect(&app, &SurveyRange::default(), change).await?;
         response.drops.extend(sums.drops());
@@ -89,8 +92,9 @@ pub(super) async fn sample(
         let why = format!("the sample has more than {SAMPLE_LINES_MAX} lines or {kib} KiB; use `gateway parse` for it");
         return Err(invalid_config(why));
     }
-    let _permit = app.wal_searches.clone().acquire_owned().await;
+    let permit = app.wal_searches.clone().acquire_owned().await;
     blocking(move || {
+        let _permit = permit;
         let SampleRequest { text, source, parse } = &request;
         let sample = Sample { text: text.as_bytes(), source: source.as_deref(), parse: parse.as_deref() };
         let records = sample::records(&app.parts.wal.store()?.1, &sample, telemetry::now_ns());
