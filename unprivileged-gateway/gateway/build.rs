@@ -1,7 +1,8 @@
 //! Makes the linker place the functions that a running gateway uses together.
 //!
 //! The kernel reads and maps an executable in pieces of 64 KiB or more. The used functions are a fifth of the code, but
-//! without this they would lie in nearly every piece.
+//! without this they would lie in nearly every piece. The copies of a generic function differ only in their hashes,
+//! which change between builds, so its unused copies are placed with the used ones.
 //!
 //! Each line of `used-functions.txt` is the beginning of some symbols. Empty lines separate its groups, within which
 //! the functions keep the compiler's order. A function that is renamed or not listed stays in `.text`, which costs only
@@ -16,8 +17,9 @@ const LIST: &str = "used-functions.txt";
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed={LIST}");
-    // Matching the names takes some seconds, which the profiles for tests are spared.
-    if env::var("PROFILE")? != "release" {
+    // Matching the names takes some seconds, which the profiles for tests are spared. A profile-guided build has an
+    // order of its own.
+    if env::var("PROFILE")? != "release" || env::var("CARGO_ENCODED_RUSTFLAGS")?.contains("-Cprofile-") {
         return Ok(());
     }
 

@@ -257,7 +257,7 @@ impl VisibleState {
             return self.filled_bytes > limit || self.group_memory > NEEDED_MEMORY_FACTOR * limit;
         }
         // Each commit needs one buffer, and room for its group. If it takes both from finished groups, the memory
-        // follows the readers' lag.
+        // grows only with the readers' lag.
         self.group_memory > limit || (needs_room && self.group_memory - oldest.capacity >= limit / KEPT_DIVISOR)
     }
 
