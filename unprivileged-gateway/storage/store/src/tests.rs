@@ -351,7 +351,9 @@ fn points_wait_for_a_checkpoint_if_the_write_of_their_records_fails() {
     let export = || {
         let mut export = pin!(storage.intake.export_stage_metrics(false));
         while export.as_mut().now_or_never().is_none() {
-            storage.store.logs().for_each(|shard| shard.committer.commit_now());
+            for shard in storage.store.logs() {
+                shard.committer.commit_now();
+            }
         }
         shard(&storage, Signal::Metrics).log.reader(0).read(usize::MAX).unwrap().frames.iter().any(|it| it.items > 0)
     };
