@@ -76,7 +76,8 @@ impl SmallDisk {
         fs::create_dir_all(&at).map_err(|e| e.to_string())?;
         fs::File::create(&image).and_then(|f| f.set_len(mib << 20)).map_err(|e| e.to_string())?;
         for command in [
-            Command::new("mkfs.ext4").args(["-q", "-F", "-m", "0"]).arg(&image),
+            // The journal would lie in the middle of the disk, where a test lets the device fail.
+            Command::new("mkfs.ext4").args(["-q", "-F", "-m", "0", "-E", "packed_meta_blocks=1"]).arg(&image),
             Command::new("mount").args(["-o", "loop"]).arg(&image).arg(&at),
         ] {
             let output = command.output().map_err(|e| format!("{command:?}: {e}"))?;
