@@ -1,12 +1,12 @@
 //! Makes the linker place the functions that a running gateway uses together.
 //!
-//! The kernel reads and maps an executable in pieces of 64 KiB or more. The used functions are a fifth of the code, but
-//! without this they would lie in nearly every piece. The copies of a generic function differ only in their hashes,
-//! which change between builds, so its unused copies are placed with the used ones.
+//! A page fault in an executable maps at least the surrounding 64 KiB. The used functions are a fifth of the code, but
+//! in the compiler's order they cause most of it to be mapped. The copies of a generic function differ only in their
+//! hashes, which change between builds, so its unused copies are placed with the used ones.
 //!
 //! Each line of `used-functions.txt` is the beginning of some symbols. Empty lines separate its groups, within which
 //! the functions keep the compiler's order. A function that is renamed or not listed stays in `.text`, which costs only
-//! memory. Limitation: gold and mold do not accept the script, and then place all functions as usual.
+//! memory. Limitation: a linker that rejects the script, as gold does, places all functions as usual.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Writes gateway/used-functions.txt, the list of the functions that the linker places together.
 
-It runs scenarios of the benchmark under Valgrind, which logs each piece of code when it first runs. Each scenario adds
+It runs scenarios of the benchmark under Valgrind, which logs each basic block when it first runs. Each scenario adds
 a group with the functions that no earlier one has used. Limitation: Valgrind hides some features of the processor, so
 the variants of a function that need them are not listed.
 
@@ -36,7 +36,7 @@ SCENARIOS = {
     "hop": "--short",
 }
 VALGRIND = "valgrind --tool=none --fair-sched=yes --vex-guest-chase=no"
-# These flags log one line for each piece of code, and no details.
+# These flags log one line for each basic block, and no details.
 VALGRIND += " --trace-flags=10000000 --trace-notbelow=999999999"
 # A shortened name may match this much unused code. More gives a shorter list, and more resident memory.
 UNUSED_PER_USED_BYTE = 0.15
