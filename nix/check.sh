@@ -11,7 +11,7 @@ unit_tests() { cargo test --offline --lib --profile ci --no-fail-fast "$@" -- --
 # contents PROGRAM PACKAGE NOTICES
 contents() {
     [[ $(readelf --notes "$2/bin/$1") == *"Build ID"* ]] || { echo "error: $1 has no build ID" >&2 && exit 1; }
-    if [[ $1 == gateway && $(objdump --syms --section=.text.used "$2/bin/$1") != *" main"$'\n'* ]]; then
+    if [[ $1 == gateway && $(objdump --syms --section=.text.used "$2/bin/$1")$'\n' != *" main"$'\n'* ]]; then
         echo "error: the linker has not placed the used functions of $1 together; see its build.rs" >&2
         exit 1
     fi
