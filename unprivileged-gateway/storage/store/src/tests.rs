@@ -24,7 +24,7 @@ use wal::simulated_volume::SimulatedVolume;
 use wal::{DestinationId, Directory, Epoch, FileKey, FrameOrigin, NodeId};
 
 /// Returns a configuration with OTLP destinations that have these names, and `settings` in addition to an endpoint.
-fn config(names: &[&str], mut settings: Value) -> Config {
+pub(crate) fn config(names: &[&str], mut settings: Value) -> Config {
     settings["endpoint"] = "http://127.0.0.1:1".into();
     let destinations: Value = names.iter().map(|name| (*name, settings.clone())).collect();
     let mut config =
@@ -35,7 +35,7 @@ fn config(names: &[&str], mut settings: Value) -> Config {
     config
 }
 
-fn open_on(volume: &SimulatedVolume, config: &Config) -> Storage {
+pub(crate) fn open_on(volume: &SimulatedVolume, config: &Config) -> Storage {
     let directory =
         Directory::simulated(volume.clone(), NodeId([1; 16]), Epoch { counter: 1, random: fastrand::u64(..) });
     Storage::simulated(directory, config, Telemetry::new()).unwrap()
@@ -49,7 +49,7 @@ fn id(name: &str) -> DestinationId {
     DestinationId::new("otlp", name)
 }
 
-fn shard(storage: &Storage, signal: Signal) -> &SignalLog {
+pub(crate) fn shard(storage: &Storage, signal: Signal) -> &SignalLog {
     &storage.store.shards(signal)[0]
 }
 
@@ -57,7 +57,7 @@ fn ledger(storage: &Storage, signal: Signal) -> Arc<Ledger> {
     shard(storage, signal).ledger(&id("a")).unwrap()
 }
 
-fn request(signal: Signal, body: Vec<u8>) -> IncomingFrame {
+pub(crate) fn request(signal: Signal, body: Vec<u8>) -> IncomingFrame {
     let kind = if signal == Signal::Logs { FrameKind::OtlpLogs } else { FrameKind::OtlpTraces };
     let intake_meta = IntakeMetadata::default();
     IncomingFrame {
@@ -336,38 +336,4 @@ fn saving_an_empty_state_removes_the_sums_of_an_earlier_version() {
     disk.write_durable("summed.bin", b"stale");
     storage.derived.save();
     assert_eq!((disk.content("summed.bin"), disk.content("derived.bin")), (None, None));
-}
-
-#[test]
-fn points_wait_for_a_checkpoint_if_the_write_of_their_records_fails() {
-    let start = std::time::Instant::now();
-    telemetry::clock::simulate(start, 1_800_000_000_000_000_000);
-    let mut config = config(&["a"], json!({}));
-    config.process =
-        serde_json::from_value(json!([{ "name": "lines", "signal": "logs", "metric": { "name": "lines" } }])).unwrap();
-    let volume = SimulatedVolume::new(1);
-    let storage = open_on(&volume, &config);
-    storage.intake.set_stages(crate::process::Stages::new(&config, &Default::default()).unwrap());
-    let export = || {
-        let mut export = pin!(storage.intake.export_stage_metrics(false));
-        while export.as_mut().now_or_never().is_none() {
-            for shard in storage.store.logs() {
-                shard.committer.commit_now();
-            }
-        }
-        shard(&storage, Signal::Metrics).log.reader(0).read(usize::MAX).unwrap().frames.iter().any(|it| it.items > 0)
-    };
-
-    // This is a resource with a scope with one empty record.
-    storage.intake.append(&request(Signal::Logs, vec![10, 4, 18, 2, 18, 0]), None).unwrap();
-    volume.directory("logs").set_read_only(true);
-    telemetry::clock::simulate(start + Duration::from_secs(120), 1_800_000_120_000_000_000);
-    assert!(!export(), "the point includes a line that is neither in the WAL nor in the checkpoint");
-    assert!(!export());
-
-    volume.directory("logs").set_read_only(false);
-    shard(&storage, Signal::Logs).log.reopen(telemetry::now_ns()).unwrap();
-    assert!(!export());
-    storage.derived.save_if_due();
-    assert!(export());
 }

@@ -40,10 +40,14 @@ impl DerivedMetrics {
     pub async fn run(self, stop: CancellationToken) {
         while stop.run_until_cancelled(self.next_tick()).await.is_some() {
             self.export(false).await;
-            let derived = self.derived.clone();
-            if let Err(error) = tokio::task::spawn_blocking(move || derived.save_if_due()).await {
-                tracing::error!(%error, "failed to save the derived metrics, will retry");
-            }
+            self.save_with(Derived::save_if_due).await;
+        }
+    }
+
+    async fn save_with(&self, save: fn(&Derived)) {
+        let derived = self.derived.clone();
+        if let Err(error) = tokio::task::spawn_blocking(move || save(&derived)).await {
+            tracing::error!(%error, "failed to save the derived metrics, will retry");
         }
     }
 
@@ -61,8 +65,17 @@ impl DerivedMetrics {
     pub(super) async fn flush(&self) {
         // In a task of its own, the export is completed even if the caller stops waiting.
         let metrics = self.clone();
-        if let Err(error) = tokio::spawn(async move { metrics.export(true).await }).await {
+        if let Err(error) = tokio::spawn(async move { metrics.export_last().await }).await {
             tracing::error!(%error, "failed to write the last derived metrics");
+        }
+    }
+
+    /// After a failed write, points wait for a checkpoint. No later tick would save one, so this does.
+    async fn export_last(&self) {
+        self.export(true).await;
+        if self.derived.awaits_checkpoint() {
+            self.save_with(Derived::save).await;
+            self.export(true).await;
         }
     }
 

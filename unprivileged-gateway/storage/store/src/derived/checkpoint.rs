@@ -6,7 +6,7 @@
 //! The state has three parts: span metrics, the sums of the stages `sum`, and the *instruments* of the stages `metric`.
 //! Requests add *values* to the instruments. An *export* turns those into points, which changes the instruments too.
 //!
-//! Invariant: the WALs keep every frame after the saved positions, and all frames before them are synced.
+//! Invariant: the WALs keep every frame after the saved positions, and all frames before them are synced or refused.
 //!
 //! The file is a sequence of blocks, each after its length as a little-endian u32, and ends with the XXH3-64 of those.
 
@@ -144,6 +144,12 @@ fn not_saved(error: &io::Error, has_checkpoint: bool) -> Finding {
     Finding::new(Kind::MetricsIncomplete, FILE, text, remedy)
 }
 
+/// Whether each frame before `end` is synced, or has been refused by a failed commit.
+fn is_settled(log: &wal::Log, end: u64) -> bool {
+    let stats = log.stats();
+    stats.synced_seq.max(stats.refused_end) >= end
+}
+
 fn push_block(file: &mut Vec<u8>, block: Block) {
     let mut packed = Vec::new();
     pack(&block, &mut packed);
@@ -222,6 +228,12 @@ impl Derived {
     /// Applies the frames after the saved positions. It must precede every append.
     pub(crate) fn replay(&self) -> Result<(), ReadError> {
         let Some(positions) = self.saved.lock().positions.clone() else { return Ok(()) };
+        // A WAL that has stayed closed until the stop uses the numbers of its refused frames again. A later start would
+        // skip the new frames with those numbers, so the file does not count until it has been replaced.
+        if self.positions().iter().any(|(log, end)| positions.get(log).is_some_and(|position| position > end)) {
+            self.has_checkpoint.store(false, Relaxed);
+        }
+
         let span_positions = self.saved.lock().span_positions.clone();
         if !span_positions.is_empty() {
             self.replay_spans(&span_positions, &positions)?;
@@ -297,7 +309,7 @@ impl Derived {
     }
 
     /// Whether points must wait for the next checkpoint, because a crash would take back values that they include.
-    pub(super) fn awaits_checkpoint(&self) -> bool {
+    pub fn awaits_checkpoint(&self) -> bool {
         match self.saved.try_lock() {
             Some(saved) => self.store.logs().any(|shard| saved.lacks_refused_frames(&shard.log)),
             // A checkpoint is being written, and the caller must not block.
@@ -319,7 +331,7 @@ impl Derived {
                 *saved = new;
             }
             Err(error) => {
-                let finding = not_saved(&error, saved.positions.is_some());
+                let finding = not_saved(&error, self.has_checkpoint.load(Relaxed));
                 if saved.failed_at.replace(now()).is_none() {
                     tracing::error!("{FILE} {}", finding.problem.text);
                 }
@@ -347,17 +359,23 @@ impl Derived {
         Ok(())
     }
 
-    /// Syncs the frames that a checkpoint includes, so that a crash cannot take them back.
+    /// Syncs the frames that a checkpoint includes, so that a crash cannot take them back. Refused frames are no
+    /// obstacle, or one closed WAL would keep all others pinned.
     fn sync_before(&self, positions: &Positions) -> io::Result<()> {
         for shard in self.store.logs() {
             // A WAL that a reload has just opened has no position, and no frames to sync.
-            if positions.get(shard.log.name()).is_none_or(|end| shard.log.stats().synced_seq >= *end) {
+            let Some(&end) = positions.get(shard.log.name()) else { continue };
+            if is_settled(&shard.log, end) {
                 continue;
             }
             let committed = shard.log.commit(now_ns());
             // This commit may have included frames of senders, whom only the commit thread notifies.
             shard.committer.wake(0, true);
-            let _synced = committed.map_err(io::Error::other)?;
+            if let Err(failed) = committed
+                && !is_settled(&shard.log, end)
+            {
+                return Err(io::Error::other(failed));
+            }
         }
         Ok(())
     }

@@ -71,7 +71,7 @@ impl Schedule {
 struct Measured {
     instruments: Instruments,
     schedules: BTreeMap<String, Schedule>,
-    /// The last values of the series that a reload has ended, and points that wait for a checkpoint.
+    /// The last values of the series that a reload has ended, and points that wait for a checkpoint or for the WAL.
     unwritten: Vec<Export>,
     /// Whether anything has been counted since the last forced export.
     has_changed: bool,
@@ -485,7 +485,7 @@ impl Derived {
             self.store.urge(receipt);
             has_failed |= self.store.wait_synced(receipt).await.is_err();
         }
-        if has_failed && self.must_wait_for_checkpoint(is_last) {
+        if has_failed && self.awaits_checkpoint() {
             self.measured.lock().unwritten.splice(..0, exports);
             return;
         }
@@ -499,22 +499,17 @@ impl Derived {
         self.sync_and_count_exports(last_group).await;
     }
 
-    /// The last points never wait, because the shutdown saves the checkpoint only after them.
-    fn must_wait_for_checkpoint(&self, is_last: bool) -> bool {
-        !is_last && self.awaits_checkpoint()
-    }
-
     fn take_due_exports(&self, is_last: bool) -> DueExports {
         let mut entry = Entry { at: now_ns(), ..Entry::default() };
         let Measured { instruments, schedules, unwritten, has_changed, .. } = &mut *self.measured.lock();
-        let is_forced = is_last && *has_changed;
-        if is_forced {
-            *has_changed = false;
-        }
+        let must_wait = self.awaits_checkpoint();
+        let can_export = !must_wait && !self.is_export_blocked();
 
-        let must_wait = self.must_wait_for_checkpoint(is_last);
-        let mut exports = if must_wait { Vec::new() } else { std::mem::take(unwritten) };
-        if !must_wait && !self.is_export_blocked() {
+        // At a shutdown, waiting points are offered to a blocked WAL too, so that they are counted as dropped.
+        let takes_unwritten = can_export || (is_last && !must_wait);
+        let mut exports = if takes_unwritten { std::mem::take(unwritten) } else { Vec::new() };
+        if can_export {
+            let is_forced = is_last && std::mem::take(has_changed);
             for (stage, schedule) in schedules {
                 if schedule.advance_if_due(is_forced) {
                     instruments.export(stage, entry.at, &mut exports);
@@ -577,3 +572,6 @@ impl Derived {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;
