@@ -55,7 +55,9 @@ impl Counter {
     }
 
     fn commit(&self) {
-        self.storage.store.logs().for_each(|shard| shard.committer.commit_now());
+        for shard in self.storage.store.logs() {
+            shard.committer.commit_now();
+        }
     }
 
     /// Receives a line that is synced, and then one whose write will fail.
