@@ -8,10 +8,16 @@ PURE_CRATES=(api bloom cluster ebpf-abi expression ipc logs metrics model otlp-t
 
 unit_tests() { cargo test --offline --lib --profile ci --no-fail-fast "$@" -- --include-ignored --skip this_machine; }
 
+# is_ordered EXECUTABLE: returns whether `main` is in the section of the used functions.
+is_ordered() {
+    [[ $(readelf --sections --wide "$1") =~ ([0-9]+)"] .text.used " ]] || return 1
+    readelf --syms --wide "$1" | grep " ${BASH_REMATCH[1]} main$" >/dev/null
+}
+
 # contents PROGRAM PACKAGE NOTICES
 contents() {
     [[ $(readelf --notes "$2/bin/$1") == *"Build ID"* ]] || { echo "error: $1 has no build ID" >&2 && exit 1; }
-    if [[ $1 == gateway && $(objdump --syms --section=.text.used "$2/bin/$1")$'\n' != *" main"$'\n'* ]]; then
+    if [[ $1 == gateway ]] && ! is_ordered "$2/bin/$1"; then
         echo "error: the linker has not placed the used functions of $1 together; see its build.rs" >&2
         exit 1
     fi
