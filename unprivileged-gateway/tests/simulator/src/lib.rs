@@ -103,6 +103,12 @@ fn a_disk_that_fails_or_hangs_loses_no_intact_record() {
     assert!(total.confirmed > 0);
 }
 
+/// In this seed, delivery restarts after lines in several pieces have been quarantined.
+#[test]
+fn the_pieces_of_quarantined_lines_do_not_count_as_sent() {
+    assert_eq!(world::run(&Scenario::with_failing_disk(3_422)).err(), None);
+}
+
 /// These seeds have a refused frame with an unwanted record, an outage that looks like a refusal of exemplars, and
 /// members that return from a hand-over while their successors are down.
 #[test]

@@ -10,10 +10,10 @@ use telemetry::RecordsAndBytes;
 pub enum Outcome {
     /// The destination does not need the record.
     Unwanted,
-    /// The record was finished before a reload or a restart.
-    Earlier,
     /// The destination has confirmed the record.
     Sent,
+    /// The record was finished before a reload or a restart. This is worse than `Sent`, since it may be quarantined.
+    Earlier,
     /// The record was dropped under this rule, such as `intake_off` or `max_age`.
     Dropped(&'static str),
     Damaged,
