@@ -229,7 +229,7 @@ impl Derived {
     pub(crate) fn replay(&self) -> Result<(), ReadError> {
         let Some(positions) = self.saved.lock().positions.clone() else { return Ok(()) };
         // A WAL that has stayed closed until the stop uses the numbers of its refused frames again. A later start would
-        // skip the new frames with those numbers, so the file does not count until it has been replaced.
+        // skip the new frames with those numbers, so contributions are refused until the next checkpoint is saved.
         if self.positions().iter().any(|(log, end)| positions.get(log).is_some_and(|position| position > end)) {
             self.has_checkpoint.store(false, Relaxed);
         }
@@ -359,8 +359,8 @@ impl Derived {
         Ok(())
     }
 
-    /// Syncs the frames that a checkpoint includes, so that a crash cannot take them back. Refused frames are no
-    /// obstacle, or one closed WAL would keep all others pinned.
+    /// Syncs the frames that a checkpoint includes, so that a crash cannot take them back. It does not wait for refused
+    /// frames, because one closed WAL would then keep all others pinned.
     fn sync_before(&self, positions: &Positions) -> io::Result<()> {
         for shard in self.store.logs() {
             // A WAL that a reload has just opened has no position, and no frames to sync.
