@@ -232,7 +232,7 @@ impl Parts {
         }
         // The metrics of the last requests wait in the WAL for the next start or the hand-over.
         let _ = timeout_at(until + FINAL_DRAIN, self.derived_metrics.flush()).await;
-        self.services.storage.derived.save();
+        self.services.storage.derived.save_at_stop();
         self.services.storage.offers.save();
     }
 }

@@ -317,6 +317,14 @@ impl Derived {
         }
     }
 
+    /// Saves the state after the last export, unless points still wait for a checkpoint. A restart would take those
+    /// for written if there were one, whereas it computes them again from the journal.
+    pub fn save_at_stop(&self) {
+        if !self.awaits_checkpoint() {
+            self.save();
+        }
+    }
+
     /// Saves the state, or removes the file if there is none. It blocks.
     pub fn save(&self) {
         let mut saved = self.saved.lock();

@@ -144,6 +144,19 @@ fn the_last_points_wait_for_a_checkpoint_too() {
 }
 
 #[test]
+fn deltas_that_still_wait_for_a_checkpoint_at_a_stop_are_written_after_the_restart() {
+    let counter = Counter::new("delta");
+    counter.receive_lines_before_failure();
+    assert!(counter.export(true).is_empty());
+    counter.storage.derived.save_at_stop();
+    counter.volume.directory("logs").set_read_only(false);
+
+    let counter = counter.crash();
+    counter.let_export_fall_due();
+    assert_eq!(counter.export(false), [1.0], "the sender repeats the refused line");
+}
+
+#[test]
 fn a_counter_continues_after_a_stop_with_a_closed_wal() {
     let counter = Counter::new("cumulative");
     counter.receive_lines_before_failure();
