@@ -463,6 +463,10 @@ impl Node {
     /// Notes that a member has responded that it does not sample for this destination.
     pub fn refused(&mut self, by: &str, now_ms: u64) {
         self.failed(by);
+        // It may have decided without this member while the two were apart, and can no longer say so.
+        if self.participants.has_lost(by) {
+            self.missed_ms = self.missed_ms.max(now_ms);
+        }
         self.participants.exclude(by);
         self.update_view(now_ms);
     }
@@ -480,12 +484,32 @@ impl Node {
 mod tests {
     use super::*;
 
-    #[test]
-    fn handed_over_spans_are_missed_if_they_may_have_been_received_while_a_member_was_absent() {
-        const NOW_MS: u64 = 10_000_000;
+    const NOW_MS: u64 = 10_000_000;
+
+    fn node() -> Node {
         let (wait_ms, patience_ms, late_ms, memory_bytes) = (6_000, 8_000, 60_000, 1 << 20);
         let rules = Rules { policies: Vec::new(), wait_ms, patience_ms, late_ms, memory_bytes, fingerprint: 0 };
-        let mut node = Node::new("a".into(), 1, rules, Participants::default(), NOW_MS);
+        Node::new("a".into(), 1, rules, Participants::default(), NOW_MS)
+    }
+
+    #[test]
+    fn spans_are_missed_if_a_lost_member_returns_without_a_sampler() {
+        let mut node = node();
+        let members = ["had one".to_owned(), "never had one".to_owned()];
+        node.set_members(&members, NOW_MS);
+        node.acknowledged("had one", &Ack { incarnation: 2, ..Ack::default() }, &[0], NOW_MS);
+        node.set_members(&members, NOW_MS + 9_000);
+
+        node.refused("never had one", NOW_MS + 10_000);
+        assert_eq!(node.missed_ms(), 0);
+        node.refused("had one", NOW_MS + 11_000);
+        node.refused("had one", NOW_MS + 12_000);
+        assert_eq!(node.missed_ms(), NOW_MS + 11_000, "later spans are judged by the policies");
+    }
+
+    #[test]
+    fn handed_over_spans_are_missed_if_they_may_have_been_received_while_a_member_was_absent() {
+        let mut node = node();
         let (hour_ago_ms, recent_ms) = (NOW_MS - 3_600_000, NOW_MS - 100);
         assert!(!node.is_missed(hour_ago_ms..=recent_ms, NOW_MS, true));
         assert!(node.is_missed(hour_ago_ms..=hour_ago_ms, NOW_MS, true));

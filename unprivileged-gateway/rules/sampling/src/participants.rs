@@ -153,6 +153,11 @@ impl Participants {
         }
     }
 
+    /// Whether a member has taken part, and has become absent without saying that it stops.
+    pub(crate) fn has_lost(&self, name: &str) -> bool {
+        self.members.get(name).is_some_and(|member| member.has_responded && member.is_absent && !member.has_stopped)
+    }
+
     pub(crate) fn stop(&mut self) {
         self.has_stopped = true;
     }

@@ -127,12 +127,10 @@ impl Queries {
 
     /// Returns the encoded response to an encoded request. Dropping the future cancels the request.
     async fn respond(&self, request: &[u8]) -> Bytes {
+        if let Some((&wire::SAMPLING, message)) = request.split_first() {
+            return self.respond_to_sampler(message).await;
+        }
         let response = async {
-            if let Some((&wire::SAMPLING, message)) = request.split_first() {
-                let samplers = self.0.samplers.get().ok_or("it is still starting")?;
-                let ack = samplers.receive(message).await.ok_or("it does not sample for that destination")?;
-                return Ok([&[wire::SAMPLING], &ack[..]].concat().into());
-            }
             let request = Request::decode(request)?;
             let (runtime, _) = self.0.handler.get().ok_or("it is still starting")?;
             let mut task = JoinSet::new();

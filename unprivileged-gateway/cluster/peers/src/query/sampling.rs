@@ -2,7 +2,7 @@
 //!
 //! Messages are sent in every round, so the connection to each member stays open until an exchange fails.
 
-use super::wire::SAMPLING;
+use super::wire::{SAMPLING, failure};
 use super::{Channel, Queries, members};
 use crate::cluster::Cluster;
 use bytes::Bytes;
@@ -38,7 +38,17 @@ impl Queries {
         }));
     }
 
-    async fn send_message(&self, channel: &Channel, message: &[u8]) -> Result<Bytes, ExchangeError> {
+    /// Every version takes a failure to mean that there is no sampler, so one that is not ready responds with nothing.
+    pub(super) async fn respond_to_sampler(&self, message: &[u8]) -> Bytes {
+        let Some(samplers) = self.0.samplers.get() else { return Bytes::new() };
+        match samplers.receive(message).await {
+            Ok(ack) => [&[SAMPLING], &ack[..]].concat().into(),
+            Err(ExchangeError::Failed(_)) => Bytes::new(),
+            Err(error @ ExchangeError::NoSampler) => failure(&error.to_string()),
+        }
+    }
+
+    pub(super) async fn send_message(&self, channel: &Channel, message: &[u8]) -> Result<Bytes, ExchangeError> {
         let response = self.call_encoded(channel, [&[SAMPLING], message].concat().into()).await;
         match response.map_err(ExchangeError::Failed)? {
             response if response.first() == Some(&SAMPLING) => Ok(response.slice(1..)),

@@ -5,6 +5,7 @@ use super::*;
 use crate::edge::tests::connected_pair;
 use model::signal::Signal;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use store::sampling::{ExchangeError, Samplers};
 use testkit::eventually_async;
 use tokio::time::Instant;
 
@@ -84,6 +85,26 @@ async fn a_node_answers_once_despite_two_routes_a_loop_and_a_lost_link() {
     let counted = |signal| Reach { counted: Some(Signals::of(&[signal])), ..Reach::default() };
     assert_eq!(ask(&root, counted(Signal::Logs)).await, [""; 0]);
     assert_eq!(ask(&root, counted(Signal::Traces)).await.len(), 4);
+}
+
+#[tokio::test]
+async fn a_sampler_that_is_starting_is_told_apart_from_a_missing_one() {
+    let [core, edge] = nodes();
+    let _link = link(&core, &edge).await;
+    let channel = core.links().channel(&edge.0.node).expect("a channel");
+    // An empty message is for the destination with the empty name.
+    let send = || core.send_message(&channel, &[]);
+    assert!(matches!(send().await, Err(ExchangeError::Failed(_))), "the gateway is starting");
+
+    let samplers = edge.0.samplers.get_or_init(Samplers::default);
+    assert!(matches!(send().await, Err(ExchangeError::NoSampler)));
+
+    let mut inbox = samplers.open_inbox("");
+    let (result, ()) = tokio::join!(send(), async { drop(inbox.recv().await) });
+    assert!(matches!(result, Err(ExchangeError::Failed(_))), "the sampler waits for its disk");
+
+    drop(inbox);
+    assert!(matches!(send().await, Err(ExchangeError::NoSampler)));
 }
 
 #[tokio::test]

@@ -22,12 +22,15 @@ use config::{Config, DestinationKind, Routing, TailSampling};
 use logs::chunk::FileLabels;
 use model::signal::Signal;
 use sampler::Sampler;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use store::Releases;
 use store::reader::file_lines;
 use store::release::Recipient;
+use store::sampling::Inbound;
 use store::saved_state::{Awaited, check_files, wait_until_readable};
+use tokio::sync::mpsc::Receiver;
 use tokio_util::sync::CancellationToken;
 use wal::DestinationId;
 
@@ -84,6 +87,26 @@ fn followers_of(config: &Config, sampled: &DestinationId) -> Vec<(Recipient, Rou
     followers
 }
 
+/// Waits until a sampler's files can be read. Meanwhile it takes messages without responding, so that the other members
+/// treat this one as unreachable, and not as one that does not sample.
+async fn wait_for_files(
+    releases: &Releases,
+    id: &DestinationId,
+    inbox: &mut Receiver<Inbound>,
+    stop: &CancellationToken,
+) -> Awaited<()> {
+    let files = releases.sampler_files(id.name());
+    let what = format!("the decisions of the tail sampling of {id}");
+    let mut readable = pin!(wait_until_readable(&what, stop, || check_files(&*files), |_| ()));
+    loop {
+        tokio::select! {
+            biased;
+            awaited = &mut readable => return awaited,
+            Some(_unanswered) = inbox.recv() => {}
+        }
+    }
+}
+
 impl Component for SamplerSettings {
     type Services = Arc<Releases>;
     const ROLE: Role = Role::Destination;
@@ -99,11 +122,10 @@ impl Component for SamplerSettings {
         let releases = releases.clone();
         let stop = stop.clone();
         let run = async move || {
-            let files = releases.sampler_files(settings.id().name());
-            let what = format!("the decisions of the tail sampling of {}", settings.id());
-            let awaited = wait_until_readable(&what, &stop, || check_files(&*files), |_| ()).await;
+            let mut inbox = releases.samplers().open_inbox(settings.id().name());
+            let awaited = wait_for_files(&releases, settings.id(), &mut inbox, &stop).await;
             if !matches!(awaited, Awaited::Stopped) {
-                Sampler::new(settings, compiled, releases).run(stop).await;
+                Sampler::new(settings, compiled, releases).run(inbox, stop).await;
             }
         };
         Ok(Task::thread(format!("sampler/{}", self.id().name()), run).into())

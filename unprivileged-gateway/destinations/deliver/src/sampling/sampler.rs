@@ -27,7 +27,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use store::Releases;
 use store::reader::BATCH_BYTES;
-use store::sampling::{Copier, Peer};
+use store::sampling::{Copier, Inbound, Peer};
+use tokio::sync::mpsc::Receiver;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use wal::{Disk, Durability, Frame};
@@ -111,8 +112,7 @@ impl Sampler {
         sampler
     }
 
-    pub(super) async fn run(mut self, stop: CancellationToken) {
-        let mut inbox = self.releases.samplers().open_inbox(self.settings.id().name());
+    pub(super) async fn run(mut self, mut inbox: Receiver<Inbound>, stop: CancellationToken) {
         loop {
             let pause_ms = self.turn(self.now_ms());
             tokio::select! {

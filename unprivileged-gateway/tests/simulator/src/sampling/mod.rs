@@ -47,6 +47,12 @@ fn a_step_back_of_the_clock_does_not_hide_that_spans_were_missed() {
     assert!(run(390).unwrap().unjudged > 0);
 }
 
+/// In this seed, a member returns while another one, which has decided without it, waits for its disk.
+#[test]
+fn a_sampler_that_waits_for_its_disk_is_not_taken_for_a_member_without_one() {
+    assert!(run(338).unwrap().unjudged > 0);
+}
+
 /// In this seed, three members in a row leave before they have decided the spans that they have taken over.
 #[test]
 #[ignore = "slow"]

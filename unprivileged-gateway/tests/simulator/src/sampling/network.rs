@@ -66,7 +66,7 @@ impl Peers for Network {
             };
             let ack = travel().await?.receive(&message).await;
             travel().await?;
-            ack.ok_or(ExchangeError::NoSampler)
+            ack
         })
     }
 }

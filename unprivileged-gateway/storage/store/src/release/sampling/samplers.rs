@@ -27,6 +27,7 @@ pub enum Peer {
 
 #[derive(Debug, thiserror::Error)]
 pub enum ExchangeError {
+    /// The other members continue without such a member, so a sampler that is only starting must not cause this.
     #[error("it does not sample for this destination")]
     NoSampler,
     #[error("{0}")]
@@ -102,12 +103,15 @@ impl Samplers {
         futures_util::future::join_all(exchanges).await;
     }
 
-    /// Passes another node's message to its sampler, and returns the response. Returns `None` if there is none.
-    pub async fn receive(&self, message: &[u8]) -> Option<Bytes> {
-        let message = Message::decode(message).ok()?;
-        let inbox = self.0.inboxes.lock().get(&message.destination)?.clone();
+    /// Passes another node's message to its sampler, and returns the response.
+    pub async fn receive(&self, message: &[u8]) -> Result<Bytes, ExchangeError> {
+        let message = Message::decode(message).or(Err(ExchangeError::NoSampler))?;
+        let inbox = self.0.inboxes.lock().get(&message.destination).cloned().ok_or(ExchangeError::NoSampler)?;
         let (reply, ack) = oneshot::channel();
-        inbox.send((message, reply)).await.ok()?;
-        Some(ack.await.ok()?.encode_to_vec().into())
+        inbox.send((message, reply)).await.or(Err(ExchangeError::NoSampler))?;
+        match ack.await {
+            Ok(ack) => Ok(ack.encode_to_vec().into()),
+            Err(_) => Err(ExchangeError::Failed("its sampler is starting or stopping".into())),
+        }
     }
 }
