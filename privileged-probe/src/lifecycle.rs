@@ -87,7 +87,9 @@ fn log(format: LogFormat) {
         LogFormat::Text => true,
         LogFormat::Json => false,
     };
-    let subscriber = tracing_subscriber::fmt().with_writer(std::io::stderr).with_target(false);
+    // A failed write would be reported on stderr too, which panics if that is a closed pipe or a file on a full disk.
+    let subscriber = tracing_subscriber::fmt().with_writer(std::io::stderr).log_internal_errors(false);
+    let subscriber = subscriber.with_target(false);
     if text { subscriber.init() } else { subscriber.json().flatten_event(true).init() }
 }
 

@@ -304,6 +304,23 @@ fn without_capabilities_it_runs_without_profiling_and_reports_the_reason() {
 }
 
 #[test]
+fn it_runs_while_its_process_log_goes_to_a_full_disk() {
+    let test_dir = TestDir::new();
+    let own = nix::unistd::geteuid();
+    let before = if own.is_root() { as_user("-all") } else { vec!["env".to_owned()] };
+    let mut command = Command::new(&before[0]);
+    command.args(&before[1..]).arg(test_dir.probe()).args(["--peer-uid", &own.to_string()]);
+    command.arg("--socket").arg(test_dir.socket()).arg("--state").arg(test_dir.dir.path().join("state"));
+    command.stderr(std::fs::File::options().write(true).open("/dev/full").expect("open the device"));
+    let mut process = Process::spawn(&mut command).expect("start the process");
+    process.wait_until("the probe listens", Duration::from_secs(30), || UnixStream::connect(test_dir.socket()).is_ok());
+
+    let probe = Running { process, socket: test_dir.socket(), reported: Vec::new() };
+    probe.connect_and_read_hello();
+    assert_eq!(probe.end().0, Some(0));
+}
+
+#[test]
 fn a_second_probe_on_the_same_socket_is_refused_and_the_first_continues() {
     let test_dir = TestDir::new();
     let root = nix::unistd::geteuid().is_root();

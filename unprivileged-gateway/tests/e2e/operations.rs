@@ -150,6 +150,19 @@ async fn the_log_level_changes_while_it_runs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_gateway_delivers_while_its_output_goes_to_a_full_disk() {
+    let _guard = shared().await;
+    let sink = sink().await;
+    let setup = Setup::default().loki("logs", sink.loki, "");
+    let redirect = ["sh", "-c", "exec \"$@\" >/dev/full 2>&1", "sh"].map(str::to_owned);
+    let mut running = setup.spawn(&[&redirect[..], &setup.command()].concat());
+    running.wait_ready(e2e::gateway::READY_MAX);
+
+    Load::new(&setup, Protocol::Grpc, Kind::Logs).records(100).send().await.assert_complete_and_once(&sink);
+    assert_eq!(running.terminate().0.code(), Some(0));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rates_are_printed_for_scripts_and_a_terminal_is_restored() {
     let _guard = shared().await;
     let setup = Setup::default().loki("logs", sink().await.loki, "");

@@ -3,7 +3,7 @@
 use component::Endpoint;
 use config::{Auth, Config, Loaded, Secret};
 use model::signal::Signal;
-use std::io::IsTerminal;
+use std::io::{self, IsTerminal, Write};
 use store::Intake;
 use telemetry::source::Source;
 
@@ -26,50 +26,51 @@ pub(crate) fn link(config: &Config, base: &str, token: &Secret) -> String {
 fn may_show_token() -> bool {
     let is_container = std::process::id() == 1 || std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
     let is_requested = std::env::var_os(SHOW_TOKEN).is_some_and(|value| value == "1");
-    is_requested || (std::io::stdout().is_terminal() && !is_container)
+    is_requested || (io::stdout().is_terminal() && !is_container)
 }
 
 /// Prints the startup summary on stdout. It is meant for people; programs should read `/api/v1/status`.
-pub(crate) fn banner(loaded: &Loaded, intake: &Intake, url: &str, listeners: &[Endpoint]) {
+pub(crate) fn banner(loaded: &Loaded, intake: &Intake, url: &str, listeners: &[Endpoint]) -> io::Result<()> {
+    let mut out = io::stdout().lock();
     let config: &Config = &loaded.config;
     let state =
         if loaded.built_in() { "running without a configuration; no data leaves this machine" } else { "running" };
     let listener_of = |source| listeners.iter().find(|endpoint| endpoint.source == source);
     let address_of = |source| listener_of(source).map_or("off".to_owned(), |local| local.address.to_string());
 
-    println!("gateway {}  {state}", env!("CARGO_PKG_VERSION"));
-    println!("  web UI      {url}");
-    println!("  OTLP        grpc {}   http {}", address_of(Source::OtlpGrpc), address_of(Source::OtlpHttp));
+    writeln!(out, "gateway {}  {state}", env!("CARGO_PKG_VERSION"))?;
+    writeln!(out, "  web UI      {url}")?;
+    writeln!(out, "  OTLP        grpc {}   http {}", address_of(Source::OtlpGrpc), address_of(Source::OtlpHttp))?;
     // The other listeners get one line for each label.
     for group in listeners.chunk_by(|one, other| one.label == other.label) {
         let Endpoint { label, remark, .. } = &group[0];
         if *label != "OTLP" {
             let urls: Vec<&str> = group.iter().map(|endpoint| endpoint.url.as_str()).collect();
-            println!("  {label:<11} {}{remark}", urls.join(", "));
+            writeln!(out, "  {label:<11} {}{remark}", urls.join(", "))?;
         }
     }
-    println!("  WAL         {} (at most {})", config.storage.path.display(), format_size(config.storage.max));
+    writeln!(out, "  WAL         {} (at most {})", config.storage.path.display(), format_size(config.storage.max))?;
 
     for destination in config.sent_without_tls() {
-        println!("  no TLS      {destination}");
+        writeln!(out, "  no TLS      {destination}")?;
     }
     for open in open_listeners(config) {
-        println!("  no auth     {open}");
+        writeln!(out, "  no auth     {open}")?;
     }
     let unserved = unserved_signals(intake, listener_of(Source::RemoteWrite).is_some());
     if !unserved.is_empty() {
-        println!("  disabled    {}: no destination is configured and local_view is off", unserved.join(", "));
+        writeln!(out, "  disabled    {}: no destination is configured and local_view is off", unserved.join(", "))?;
     }
 
     if loaded.built_in()
         && let Some(listener) = listener_of(Source::OtlpHttp)
     {
         let endpoint = listener.address;
-        println!("  try         OTEL_EXPORTER_OTLP_ENDPOINT=http://{endpoint} your-app");
-        println!("              gateway demo --endpoint http://{endpoint}");
+        writeln!(out, "  try         OTEL_EXPORTER_OTLP_ENDPOINT=http://{endpoint} your-app")?;
+        writeln!(out, "              gateway demo --endpoint http://{endpoint}")?;
     }
     // Scripts wait for the banner, so it must not stay in the buffer.
-    let _ = std::io::Write::flush(&mut std::io::stdout());
+    out.flush()
 }
 
 /// Returns the names of the signals that senders may push, but which are neither stored nor turned into metrics.

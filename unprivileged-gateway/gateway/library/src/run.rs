@@ -324,7 +324,9 @@ async fn start(
     let context = background::Context { services, config: active_config.clone() };
     background::start(&mut parts, &context, view, remembered, hand_over_listener)
         .map_err(|error| Failure(Exit::Failed, error.to_string()))?;
-    banner(loaded, &storage.intake, &web_ui.url, &addresses);
+    if let Err(error) = banner(loaded, &storage.intake, &web_ui.url, &addresses) {
+        tracing::warn!(%error, "cannot print the startup summary on stdout");
+    }
 
     let mut tasks = tokio::task::JoinSet::new();
     let admin = web_ui.admin.clone();

@@ -109,7 +109,8 @@ pub fn start(json: Option<bool>, filter: Option<&str>) -> Result<(), FilterError
         filter.map(str::to_owned).or_else(|| std::env::var("RUST_LOG").ok().filter(|text| !text.is_empty()));
     let text = requested.unwrap_or_else(|| "info".to_owned());
     let json = json.unwrap_or_else(|| !io::stderr().is_terminal());
-    let builder = tracing_subscriber::fmt().with_writer(|| TeeWriter);
+    // A failed write would be reported on stderr too, which panics if that is a closed pipe or a file on a full disk.
+    let builder = tracing_subscriber::fmt().with_writer(|| TeeWriter).log_internal_errors(false);
     let filter = parse_filter(&text)?;
     let reload: ReloadFilter = if json {
         let builder = builder.json().with_env_filter(filter).with_filter_reloading();
