@@ -38,7 +38,7 @@ impl Queries {
         }));
     }
 
-    /// Every version takes a failure to mean that there is no sampler, so one that is not ready responds with nothing.
+    /// Every version takes an error text to mean that there is no sampler, so one that is not ready sends no bytes.
     pub(super) async fn respond_to_sampler(&self, message: &[u8]) -> Bytes {
         let Some(samplers) = self.0.samplers.get() else { return Bytes::new() };
         match samplers.receive(message).await {

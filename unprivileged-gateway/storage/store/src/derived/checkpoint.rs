@@ -317,8 +317,8 @@ impl Derived {
         }
     }
 
-    /// Saves the state after the last export, unless points still wait for a checkpoint. A restart would take those
-    /// for written if there were one, whereas it computes them again from the journal.
+    /// Saves the state after the last export, unless points still wait for a checkpoint. A new checkpoint would mark
+    /// those points as written. Without it, the next start computes them again from the journal.
     pub fn save_at_stop(&self) {
         if !self.awaits_checkpoint() {
             self.save();

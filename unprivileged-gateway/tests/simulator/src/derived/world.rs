@@ -286,7 +286,7 @@ impl World {
         let Some((_, storage)) = others.extract_if(.., |(other, _)| *other == number).next() else { return };
         self.exchange(number, &others);
         finish(&storage, storage.intake.export_stage_metrics(true));
-        storage.derived.save();
+        storage.derived.save_at_stop();
         commit(&storage);
         self.deliver(number);
     }
