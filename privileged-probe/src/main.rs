@@ -1,18 +1,28 @@
 //! The `probe` binary, which parses the command line and runs the chosen command.
 
+// The macros panic if the write fails, which would end a service or replace its exit code.
+#![deny(clippy::print_stdout, clippy::print_stderr)]
+
 use clap::Parser;
 use probe::cli::{Cli, Command, Prepare};
 use probe::{config, doctor, lifecycle, prepare};
+use std::fmt::Display;
+use std::io::{self, Write};
 use std::process::ExitCode;
 
 const EXIT_CONFIG: u8 = 78;
 const EXIT_PRIVILEGE: u8 = 77;
 
+/// Writes a line, and ignores a failure, because there is no other place to report it.
+fn print_line(mut stream: impl Write, line: impl Display) {
+    let _ = writeln!(stream, "{line}");
+}
+
 fn prepare(args: &Prepare) -> ExitCode {
-    match prepare::run(args, &mut |line| println!("{line}")) {
+    match prepare::run(args, &mut |line| print_line(io::stdout(), line)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(e) => {
-            eprintln!("probe: {e}");
+            print_line(io::stderr(), format_args!("probe: {e}"));
             ExitCode::from(EXIT_PRIVILEGE)
         }
     }
@@ -29,7 +39,7 @@ fn main() -> ExitCode {
     let options = match config::load(&flags) {
         Ok(options) => options,
         Err(e) => {
-            eprintln!("probe: {e}");
+            print_line(io::stderr(), format_args!("probe: {e}"));
             return ExitCode::from(EXIT_CONFIG);
         }
     };
@@ -37,13 +47,16 @@ fn main() -> ExitCode {
         None => lifecycle::run(&options, flags.log_format),
         Some(json) => {
             for warning in &options.warnings {
-                eprintln!("warning: {warning}");
+                print_line(io::stderr(), format_args!("warning: {warning}"));
             }
             let rows = doctor::examine(&options);
-            if json {
-                println!("{}", serde_json::to_string(&rows).unwrap_or_default());
-            } else {
-                print!("{}", doctor::table(&rows));
+            let text =
+                if json { serde_json::to_string(&rows).unwrap_or_default() + "\n" } else { doctor::table(&rows) };
+            if let Err(e) = io::stdout().write_all(text.as_bytes())
+                && e.kind() != io::ErrorKind::BrokenPipe
+            {
+                print_line(io::stderr(), format_args!("probe: cannot write the output: {e}"));
+                return ExitCode::FAILURE;
             }
             ExitCode::from(u8::from(rows.iter().any(|r| !r.ok)))
         }

@@ -11,7 +11,7 @@ use nix::sys::termios::tcgetattr;
 use std::fs;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixDatagram;
-use std::process::{Command, Output};
+use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 /// systemd's end of `NOTIFY_SOCKET`.
@@ -153,13 +153,62 @@ async fn the_log_level_changes_while_it_runs() {
 async fn the_gateway_delivers_while_its_output_goes_to_a_full_disk() {
     let _guard = shared().await;
     let sink = sink().await;
-    let setup = Setup::default().loki("logs", sink.loki, "");
+    // The password in the file causes a warning at the start.
+    let setup = Setup::default().loki("logs", sink.loki, "basic: { user: a, password: b }");
+    assert!(String::from_utf8_lossy(&setup.run(&["check", "--offline"]).stderr).contains("warning"));
     let redirect = ["sh", "-c", "exec \"$@\" >/dev/full 2>&1", "sh"].map(str::to_owned);
     let mut running = setup.spawn(&[&redirect[..], &setup.command()].concat());
     running.wait_ready(e2e::gateway::READY_MAX);
 
     Load::new(&setup, Protocol::Grpc, Kind::Logs).records(100).send().await.assert_complete_and_once(&sink);
     assert_eq!(running.terminate().0.code(), Some(0));
+}
+
+fn full_disk() -> Stdio {
+    fs::File::options().write(true).open("/dev/full").expect("open the device").into()
+}
+
+fn closed_pipe() -> Stdio {
+    let (_, writer) = std::io::pipe().expect("create a pipe");
+    writer.into()
+}
+
+#[tokio::test]
+async fn an_exit_code_does_not_depend_on_whether_the_output_is_read() {
+    let _guard = shared().await;
+    let invalid = Setup { extra: "unknown_key: 1\n".into(), ..Setup::default() };
+    let without_storage = Setup { storage: "/dev/null/wal".into(), ..Setup::default() };
+    let cases = [
+        ("gateway", &["run"][..], &invalid, 78),
+        ("gateway", &["run"], &without_storage, 74),
+        ("gateway", &["check", "--offline"], &invalid, 78),
+        ("gateway", &["check", "--offline", "--format", "json"], &invalid, 78),
+        ("gateway", &["check"], &without_storage, 74),
+        ("gateway", &["wal", "forget", "loki/unknown"], &stopped_gateway(), 1),
+        ("probe", &["run"], &invalid, 78),
+    ];
+    for (program, words, setup, expected) in cases {
+        for (stdout, stderr) in
+            [(Stdio::null(), Stdio::null()), (closed_pipe(), closed_pipe()), (Stdio::null(), full_disk())]
+        {
+            let mut command = Command::new(binary(program));
+            command.args(words).arg("-c").arg(setup.write()).stdout(stdout).stderr(stderr);
+            assert_eq!(command.status().expect("run the command").code(), Some(expected), "{program} {words:?}");
+        }
+    }
+
+    let mut schema = Command::new(binary("gateway"));
+    schema.args(["config", "schema"]);
+    assert_eq!(schema.stdout(closed_pipe()).status().expect("run the command").code(), Some(0));
+    let truncated = schema.stdout(full_disk()).output().expect("run the command");
+    assert_eq!(truncated.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&truncated.stderr).contains("cannot write the output"));
+}
+
+fn stopped_gateway() -> Setup {
+    let setup = Setup { extra: "local_view: {}\n".into(), ..Setup::default() };
+    setup.start().terminate();
+    setup
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

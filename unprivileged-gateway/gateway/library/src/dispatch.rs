@@ -2,6 +2,7 @@
 
 use crate::cli::{self, Exit, Invocation};
 use crate::commands::{self, configuration, locate};
+use crate::streams::{report, stderr, stdout, unescaped_stdout};
 use config::{Loaded, Request, SystemEnvironment};
 use model::visible::Escaping;
 use std::io::{self, Write};
@@ -17,7 +18,7 @@ pub fn main(before_serving: fn()) -> ExitCode {
     match invocation {
         Invocation::Run { request, log_format, log_level } => {
             if let Err(why) = logging::start(log_format.is_json(), log_level.as_deref()) {
-                eprintln!("error: {why}");
+                report(format_args!("error: {why}"));
                 return Exit::Usage.into();
             }
             before_serving();
@@ -34,10 +35,15 @@ pub fn main(before_serving: fn()) -> ExitCode {
             exit_code(commands::test::run(&request, &files, format, &SystemEnvironment, &mut stdout(), &mut stderr()))
         }
         Invocation::Parse { request, sample } if request.files.is_empty() => {
-            exit_code(commands::parse::run(None, &sample, &mut stdout(), &mut stderr()))
+            exit_code(commands::parse::run(None, &sample, &mut Escaping(io::stdout()), &mut stderr()))
         }
         Invocation::Parse { request, sample } => match load(&request) {
-            Ok(loaded) => exit_code(commands::parse::run(Some(&loaded.config), &sample, &mut stdout(), &mut stderr())),
+            Ok(loaded) => exit_code(commands::parse::run(
+                Some(&loaded.config),
+                &sample,
+                &mut Escaping(io::stdout()),
+                &mut stderr(),
+            )),
             Err(code) => code,
         },
         Invocation::ConfigSchema => exit_code(configuration::config_schema(&mut stdout())),
@@ -48,7 +54,7 @@ pub fn main(before_serving: fn()) -> ExitCode {
         Invocation::Relabel { rules, labels, format } => {
             exit_code(commands::relabel::run(&rules, &labels, format, &mut stdout(), &mut stderr()))
         }
-        Invocation::Convert(task) => exit_code(commands::convert::run(&task, &mut io::stdout(), &mut stderr())),
+        Invocation::Convert(task) => exit_code(commands::convert::run(&task, &mut unescaped_stdout(), &mut stderr())),
         Invocation::Wal { request, verb } => match locate_storage(&request) {
             Ok(loaded) => commands::wal::run(&loaded, &verb),
             Err(code) => code,
@@ -120,23 +126,13 @@ pub fn main(before_serving: fn()) -> ExitCode {
     }
 }
 
-/// Escapes control characters, because commands print text from senders and backends. Commands that write YAML, pprof
-/// or full-screen output use `io::stdout` and do their own escaping.
-fn stdout() -> impl Write {
-    Escaping(io::stdout())
-}
-
-fn stderr() -> impl Write {
-    Escaping(io::stderr())
-}
-
-/// A closed pipe (`gateway config print | head`) needs no message.
+/// A closed pipe that ends an endless output (`gateway top | head`) needs no message.
 fn exit_code(result: io::Result<Exit>) -> ExitCode {
     match result {
         Ok(exit) => exit.into(),
         Err(e) if e.kind() == io::ErrorKind::BrokenPipe => Exit::Success.into(),
         Err(e) => {
-            eprintln!("error: cannot write the output: {e}");
+            report(format_args!("error: cannot write the output: {e}"));
             Exit::Failed.into()
         }
     }
@@ -158,13 +154,11 @@ fn support(request: &Request, output: Option<&std::path::Path>) -> ExitCode {
 fn locate_to_read(request: &Request) -> Result<Loaded, ExitCode> {
     match locate::despite_errors(request) {
         Some((loaded, _)) if locate::is_running(&loaded) => {
-            eprintln!(
-                "warning: the configuration has errors, which `gateway check` prints; asking the running gateway"
-            );
+            report("warning: the configuration has errors, which `gateway check` prints; asking the running gateway");
             Ok(loaded)
         }
         Some(_) => locate(request).inspect_err(|_| {
-            eprintln!("help: to ask a gateway that runs with its previous configuration, pass --http and --storage");
+            report("help: to ask a gateway that runs with its previous configuration, pass --http and --storage");
         }),
         None => locate(request),
     }
@@ -193,7 +187,7 @@ fn load(request: &Request) -> Result<Loaded, ExitCode> {
     match config::load(request, &SystemEnvironment) {
         Ok(loaded) => {
             if !loaded.findings.is_empty() {
-                eprint!("{}", loaded.findings.render());
+                let _ = write!(stderr(), "{}", loaded.findings.render());
             }
             Ok(loaded)
         }
@@ -205,14 +199,14 @@ fn demo(endpoint: &str) -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(e) => {
-            eprintln!("error: failed to start the async runtime: {e}");
+            report(format_args!("error: failed to start the async runtime: {e}"));
             return Exit::Failed.into();
         }
     };
     match runtime.block_on(commands::demo::run(endpoint)) {
         Ok(()) => Exit::Success.into(),
         Err(e) => {
-            eprintln!("error: {e:#}");
+            report(format_args!("error: {e:#}"));
             Exit::Unavailable.into()
         }
     }

@@ -8,6 +8,9 @@
 //! A command is declared in `cli/verbs.rs` and `cli/mod.rs`, has a file beside `commands/mod.rs`, and is called from
 //! `dispatch.rs`.
 
+// The macros panic if the write fails, so the commands use `streams`.
+#![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
+
 mod background;
 mod banner;
 pub mod certificates;
@@ -18,4 +21,5 @@ mod events;
 pub mod reload;
 pub mod run;
 pub mod status;
+mod streams;
 pub mod systemd;

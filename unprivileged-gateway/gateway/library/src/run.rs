@@ -15,6 +15,7 @@ use crate::cli::Exit;
 use crate::reload::files::FileVersions;
 use crate::reload::{self, Parts, Plan, PlanError, Reloader, SharedServices};
 use crate::status::{Phase, Status};
+use crate::streams::report;
 use crate::systemd::Systemd;
 use admin::reloads::{ReloadHandle, ReloadRequests};
 use admin::wal_service::StoreAdmin;
@@ -59,14 +60,14 @@ pub fn run(loaded: Loaded, request: Request, first_versions: FileVersions) -> Ex
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("gateway").build() {
         Ok(runtime) => runtime,
         Err(e) => {
-            eprintln!("error: failed to start the async runtime: {e}");
+            report(format_args!("error: failed to start the async runtime: {e}"));
             return Exit::Failed.into();
         }
     };
     let code = match runtime.block_on(serve(loaded, request, first_versions)) {
         Ok(()) => Exit::Success,
         Err(Failure(code, text)) => {
-            eprintln!("error: {text}");
+            report(format_args!("error: {text}"));
             code
         }
     };

@@ -32,11 +32,8 @@ pub fn run(
 
     let width = terminal_size::terminal_size_of(io::stdout()).map_or(0, |(width, _)| usize::from(width.0));
     let width = if width == 0 { usize::MAX } else { width };
-    match print(&response, format, |body, out| write!(out, "{}", with_details(body, width)), out) {
-        // The exit code must not depend on whether a pipe has taken all lines.
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error),
-        _ => Ok(if response.body.list.is_empty() { Exit::Success } else { Exit::Failed }),
-    }
+    print(&response, format, |body, out| write!(out, "{}", with_details(body, width)), out)?;
+    Ok(if response.body.list.is_empty() { Exit::Success } else { Exit::Failed })
 }
 
 /// Returns the list with each problem's examples and remedy on lines of their own.

@@ -2,10 +2,12 @@
 
 mod shop;
 
+use crate::streams;
 use anyhow::{Context, bail};
 use net::http::{ClientOptions, HttpClient, destination_settings, one_line};
 use prost::Message;
 use shop::Shop;
+use std::io::Write;
 use std::time::Duration;
 
 const INTERVAL_NS: u64 = 500_000_000;
@@ -30,9 +32,11 @@ pub async fn run(endpoint: &str) -> anyhow::Result<()> {
         shop.request(started_at - ago * INTERVAL_NS);
     }
     send(&mut shop, &client, base).await?;
-    println!(
+    writeln!(
+        streams::stdout(),
         "demo: sent {backdated} sample traces with their logs to {base}; sending two more per second until Ctrl-C"
-    );
+    )
+    .context("cannot write the output")?;
     let mut ticks = tokio::time::interval(Duration::from_nanos(INTERVAL_NS));
     loop {
         tokio::select! {

@@ -15,6 +15,7 @@ mod tests;
 use crate::cli::{Exit, QuarantineCommand, WalCommand};
 use crate::commands::client::{Client, ClientError, WithJson, encode};
 use crate::commands::text::print;
+use crate::streams;
 use api::{
     QuarantineItemResponse, QuarantineReplayResponse, QuarantineResponse, ReplayResponse, StorageInfo, VerifyResponse,
     WalStatsResponse,
@@ -70,8 +71,11 @@ type CommandResult<T> = Result<T, CommandError>;
 
 /// Runs a command. The output goes to stdout, and errors go to stderr.
 pub fn run(loaded: &Loaded, command: &WalCommand) -> ExitCode {
-    let mut out = Escaping(BufWriter::new(io::stdout().lock()));
-    run_with_output(loaded, command, &mut out, &mut Escaping(io::stderr().lock())).into()
+    let is_export =
+        matches!(command, WalCommand::Export { .. } | WalCommand::Quarantine(QuarantineCommand::Export { .. }));
+    // An export can take hours, so a closed pipe ends it.
+    let out: &mut dyn Write = if is_export { &mut io::stdout().lock() } else { &mut streams::unescaped_stdout() };
+    run_with_output(loaded, command, &mut Escaping(BufWriter::new(out)), &mut streams::stderr()).into()
 }
 
 pub fn run_with_output(loaded: &Loaded, command: &WalCommand, out: &mut dyn Write, err: &mut dyn Write) -> Exit {
