@@ -43,7 +43,11 @@ usr/share/bash-completion/completions/probe usr/share/fish/vendor_completions.d/
 usr/share/zsh/vendor-completions/_probe
 """.split()
 MANUAL = ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "SECURITY.md", "helm/bulkhead/README.md"]
-MANUAL += [str(path.relative_to(ROOT)) for path in (ROOT / "docs").rglob("*") if path.is_file()]
+MANUAL += ["CHANGELOG.md", "LICENSE", "nix/README.md", "unprivileged-gateway/convert/src/verified_connections.txt"]
+for directory in ["docs", "helm/bulkhead/files/rules", "helm/bulkhead/files/dashboards"]:
+    MANUAL += [str(path.relative_to(ROOT)) for path in (ROOT / directory).rglob("*") if path.is_file()]
+# These pages are read in a clone, so they may link to its sources.
+FOR_CONTRIBUTORS = ("ARCHITECTURE.md", "CONTRIBUTING.md", "docs/adr/", "docs/internals/", "nix/README.md")
 PACKAGED += [f"usr/share/doc/bulkhead/{path}" for path in MANUAL]
 errors = []
 
@@ -217,6 +221,16 @@ def notices(root: Path) -> None:
         check(re.search(pattern, text, re.M), f"the package's notices have no line like {pattern}")
 
 
+def links(root: Path) -> None:
+    """Checks that the package contains every file to which its manual links."""
+    for name in MANUAL:
+        if not name.endswith(".md") or name.startswith(FOR_CONTRIBUTORS):
+            continue
+        page = root / "usr/share/doc/bulkhead" / name
+        for target in re.findall(r"\]\(([^):#\s]+)[)#]", page.read_text()):
+            check((page.parent / target).exists(), f"{name} links to {target}, which the package lacks")
+
+
 def main():
     ok, text = run("python3", "packaging/units.py")
     check(ok, text)
@@ -227,6 +241,7 @@ def main():
     with tempfile.TemporaryDirectory() as work:
         root = package(Path(work))
         notices(root)
+        links(root)
         units(root)
         settings(root, Path(work))
     for message in errors:

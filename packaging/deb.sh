@@ -27,10 +27,11 @@ put() { # put MODE PATH FILE...
 put 755 usr/bin "$programs/gateway" "$programs/probe"
 put 644 usr/lib/systemd/system bulkhead-*.service bulkhead-*.socket
 put 644 etc/bulkhead gateway.yaml probe.yaml
-put 644 usr/share/doc/bulkhead copyright "$ROOT/README.md"
-# Messages name pages by their paths in the repository. The chart's page is part of the manual.
-(cd "$ROOT" && find docs ARCHITECTURE.md CONTRIBUTING.md SECURITY.md helm/bulkhead/README.md -type f \
-    -exec install -D -m 644 {} "$stage/usr/share/doc/bulkhead/{}" \;)
+put 644 usr/share/doc/bulkhead copyright
+# Messages and links name pages by their paths in the repository. The manual also links to the files outside of docs.
+manual=(docs README.md ARCHITECTURE.md CHANGELOG.md CONTRIBUTING.md SECURITY.md LICENSE nix/README.md
+    helm/bulkhead/{README.md,files/rules,files/dashboards} unprivileged-gateway/convert/src/verified_connections.txt)
+(cd "$ROOT" && find "${manual[@]}" -type f -exec install -D -m 644 {} "$stage/usr/share/doc/bulkhead/{}" \;)
 install -D -m 644 sysusers.conf "$stage/usr/lib/sysusers.d/bulkhead.conf"
 install -D -m 644 sysctl.conf "$stage/usr/lib/sysctl.d/60-bulkhead.conf"
 "$programs/gateway" man "$work/man"
