@@ -222,7 +222,7 @@ def notices(root: Path) -> None:
 
 
 def links(root: Path) -> None:
-    """Checks that the package contains every file to which its manual links."""
+    """Checks that the package contains every file to which the pages for operators link."""
     for name in MANUAL:
         if not name.endswith(".md") or name.startswith(FOR_CONTRIBUTORS):
             continue

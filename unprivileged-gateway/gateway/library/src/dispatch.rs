@@ -4,7 +4,6 @@ use crate::cli::{self, Exit, Invocation};
 use crate::commands::{self, configuration, locate};
 use crate::streams::{report, stderr, stdout, unescaped_stdout};
 use config::{Loaded, Request, SystemEnvironment};
-use model::visible::Escaping;
 use std::io::{self, Write};
 use std::process::ExitCode;
 use telemetry::logging;
@@ -35,15 +34,10 @@ pub fn main(before_serving: fn()) -> ExitCode {
             exit_code(commands::test::run(&request, &files, format, &SystemEnvironment, &mut stdout(), &mut stderr()))
         }
         Invocation::Parse { request, sample } if request.files.is_empty() => {
-            exit_code(commands::parse::run(None, &sample, &mut Escaping(io::stdout()), &mut stderr()))
+            exit_code(commands::parse::run(None, &sample, &mut stdout(), &mut stderr()))
         }
         Invocation::Parse { request, sample } => match load(&request) {
-            Ok(loaded) => exit_code(commands::parse::run(
-                Some(&loaded.config),
-                &sample,
-                &mut Escaping(io::stdout()),
-                &mut stderr(),
-            )),
+            Ok(loaded) => exit_code(commands::parse::run(Some(&loaded.config), &sample, &mut stdout(), &mut stderr())),
             Err(code) => code,
         },
         Invocation::ConfigSchema => exit_code(configuration::config_schema(&mut stdout())),

@@ -4,7 +4,8 @@
 //! stderr is ignored, because there is no other place to report it. A failed write to stdout is an error, unless the
 //! reader has closed the pipe, as `head` does. The macros `println!` and `eprintln!` would panic in all these cases.
 //!
-//! Commands whose output can be endless write to `io::stdout` directly, so that a closed pipe ends them.
+//! Commands whose output can be endless write to `io::stdout` directly, so that a closed pipe ends them. A pipe that
+//! `--output` names, or that gets a support archive, must take the whole output.
 
 use model::visible::Escaping;
 use std::fmt::Display;
@@ -17,7 +18,7 @@ pub(crate) fn stdout() -> impl Write {
 }
 
 pub(crate) fn unescaped_stdout() -> impl Write {
-    Discarding { stream: io::stdout(), is_ignored: |error| error.kind() == io::ErrorKind::BrokenPipe }
+    Discarding { stream: io::stdout(), is_ignored: is_closed_pipe }
 }
 
 pub(crate) fn stderr() -> impl Write {
@@ -27,6 +28,15 @@ pub(crate) fn stderr() -> impl Write {
 /// Writes a line to stderr.
 pub(crate) fn report(line: impl Display) {
     let _ = writeln!(stderr(), "{line}");
+}
+
+/// Flushes the output of a command that has ended. A closed pipe is no error, so that the command's result stands.
+pub(crate) fn flush(out: &mut dyn Write) -> io::Result<()> {
+    Discarding { stream: out, is_ignored: is_closed_pipe }.flush()
+}
+
+fn is_closed_pipe(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::BrokenPipe
 }
 
 /// Discards the text of a write that fails with an ignored error, so that the command runs to its end.

@@ -32,11 +32,11 @@ pub async fn run(endpoint: &str) -> anyhow::Result<()> {
         shop.request(started_at - ago * INTERVAL_NS);
     }
     send(&mut shop, &client, base).await?;
-    writeln!(
+    // The demo also works if nobody can read this notice.
+    let _ = writeln!(
         streams::stdout(),
         "demo: sent {backdated} sample traces with their logs to {base}; sending two more per second until Ctrl-C"
-    )
-    .context("cannot write the output")?;
+    );
     let mut ticks = tokio::time::interval(Duration::from_nanos(INTERVAL_NS));
     loop {
         tokio::select! {

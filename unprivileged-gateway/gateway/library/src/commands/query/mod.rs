@@ -22,6 +22,7 @@ use crate::cli::query::TimeRange;
 use crate::cli::query::{Query, Selection};
 use crate::commands::client::{Client, ClientError, encode};
 use crate::commands::text::printable;
+use crate::streams;
 use api::UsageResponse;
 use config::Config;
 use model::visible::Escaping;
@@ -63,7 +64,7 @@ pub fn run(config: &Config, query: &Query, out: &mut dyn Write, err: &mut dyn Wr
             Ok(writeln!(out, "{:#}", client.get::<Value>(super::top::status_path(*is_local), TIMEOUT)?)?)
         }
     });
-    out.flush()?;
+    streams::flush(out)?;
     finish(result, err)
 }
 
@@ -138,4 +139,26 @@ fn short_time(ms: u64, with_seconds: bool) -> String {
 
 fn duration(ns: f64) -> String {
     if ns < 1e9 { format!("{:.1} ms", ns / 1e6) } else { format!("{:.2} s", ns / 1e9) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use config::{FakeEnvironment, Request};
+
+    #[test]
+    fn a_closed_pipe_does_not_hide_the_failure_of_a_query() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("gateway.yaml");
+        let storage = directory.path().join("wal");
+        let text = format!("storage: {{ path: '{}' }}\nhttp: {{ listen: '127.0.0.1:9' }}\n", storage.display());
+        std::fs::write(&file, text).unwrap();
+        let request = Request { files: vec![file], ..Request::default() };
+        let loaded = config::load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}"));
+
+        let mut unread = io::BufWriter::new(io::pipe().unwrap().1);
+        writeln!(unread, "an earlier line").unwrap();
+        let exit = run(&loaded.config, &Query::Status { is_local: true }, &mut unread, &mut io::sink());
+        assert_eq!(exit.unwrap(), Exit::Unavailable);
+    }
 }

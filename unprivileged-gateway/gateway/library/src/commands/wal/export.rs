@@ -4,7 +4,7 @@
 //! code is then 1 so that the export is not mistaken for a complete one. A running gateway keeps deleting delivered
 //! records, so its export is not a consistent snapshot.
 
-use super::{Client, CommandResult, Failure, SHORT_TIMEOUT, Source, unavailable};
+use super::{Client, CommandError, CommandResult, Failure, SHORT_TIMEOUT, Source, unavailable};
 use crate::cli::Exit;
 use crate::commands::text::counted;
 use api::{ExportResponse, ExportedFrame, UnreadableRange};
@@ -76,26 +76,22 @@ fn export(
     out: &mut dyn Write,
     err: &mut dyn Write,
 ) -> CommandResult<Exit> {
-    let mut file = match output.filter(|path| *path != Path::new("-")) {
-        None => None,
-        Some(path) => {
-            let opened = OpenOptions::new().write(true).create(true).truncate(true).mode(OWNER_ONLY).open(path);
-            let failed = |e| Failure(Exit::Failed, format!("cannot write {}: {e}", path.display()));
-            Some(Escaping(BufWriter::new(opened.map_err(failed)?)))
-        }
-    };
-    let out: &mut dyn Write = match &mut file {
-        Some(file) => file,
-        None => out,
-    };
     let mut unreadable = 0;
-    for log in wanted {
-        unreadable += match source {
-            Source::Directory(inspection) => walk(inspection, log, line, out, err)?,
-            Source::Gateway(client) => pages(client, log, line, out, err)?,
-        };
+    if let Some(path) = output.filter(|path| *path != Path::new("-")) {
+        let failed = |e| Failure(Exit::Failed, format!("cannot write {}: {e}", path.display()));
+        let opened = OpenOptions::new().write(true).create(true).truncate(true).mode(OWNER_ONLY).open(path);
+        let mut file = Escaping(BufWriter::new(opened.map_err(failed)?));
+        match write_logs(source, wanted, line, &mut file, &mut unreadable, err) {
+            Err(CommandError::Output(e)) => return Err(failed(e).into()),
+            written => written?,
+        }
+    } else {
+        match write_logs(source, wanted, line, out, &mut unreadable, err) {
+            // A reader such as `head` has stopped early, but the part that it has read may be incomplete.
+            Err(CommandError::Output(e)) if e.kind() == io::ErrorKind::BrokenPipe => {}
+            written => written?,
+        }
     }
-    out.flush()?;
     if unreadable > 0 {
         let ranges = counted(unreadable, "unreadable range");
         writeln!(err, "error: the export is incomplete because of {ranges}; run `gateway wal verify` for details")?;
@@ -104,24 +100,41 @@ fn export(
     Ok(Exit::Success)
 }
 
-/// Returns the number of unreadable ranges.
+/// Adds the number of unreadable ranges to `unreadable`, even if it fails afterwards.
+fn write_logs(
+    source: &Source,
+    wanted: &[&str],
+    line: FrameWriter<'_>,
+    out: &mut dyn Write,
+    unreadable: &mut u64,
+    err: &mut dyn Write,
+) -> CommandResult<()> {
+    for log in wanted {
+        match source {
+            Source::Directory(inspection) => walk(inspection, log, line, out, unreadable, err)?,
+            Source::Gateway(client) => pages(client, log, line, out, unreadable, err)?,
+        }
+    }
+    Ok(out.flush()?)
+}
+
 fn walk(
     inspection: &Inspection,
     log: &str,
     line: FrameWriter<'_>,
     out: &mut dyn Write,
+    unreadable: &mut u64,
     err: &mut dyn Write,
-) -> CommandResult<u64> {
+) -> CommandResult<()> {
     if !inspection.logs.iter().any(|name| name == log) {
-        return Ok(0);
+        return Ok(());
     }
     let view = inspection.log(log).map_err(Failure::storage)?;
     let from = if log == QUARANTINE { quarantine_start(&view) } else { 0 };
-    let mut unreadable = 0;
     for found in view.walk(from) {
         match found {
             Found::Unreadable(range) => {
-                unreadable += 1;
+                *unreadable += 1;
                 report_unreadable(&log_json::unreadable(log, &range), err)?;
             }
             Found::Record(LocatedRecord { entry: Entry::Frame(frame), .. }) => {
@@ -130,7 +143,7 @@ fn walk(
             Found::Record(_) => {}
         }
     }
-    Ok(unreadable)
+    Ok(())
 }
 
 fn pages(
@@ -138,25 +151,25 @@ fn pages(
     log: &str,
     line: FrameWriter<'_>,
     out: &mut dyn Write,
+    unreadable: &mut u64,
     err: &mut dyn Write,
-) -> CommandResult<u64> {
+) -> CommandResult<()> {
     let mut from = 0;
-    let mut unreadable = 0;
     loop {
         let page: ExportResponse = match client.get(&format!("wal/export/{log}?from={from}"), SHORT_TIMEOUT) {
             Ok(page) => page,
             // Not every signal has a WAL.
-            Err(super::ClientError::Refused { status: 404, .. }) => return Ok(unreadable),
+            Err(super::ClientError::Refused { status: 404, .. }) => return Ok(()),
             Err(e) => return Err(unavailable(e).into()),
         };
         for range in &page.unreadable {
-            unreadable += 1;
+            *unreadable += 1;
             report_unreadable(range, err)?;
         }
         page.frames.iter().try_for_each(|frame| line(frame, out))?;
         match page.next.filter(|next| *next > from) {
             Some(next) => from = next,
-            None => return Ok(unreadable),
+            None => return Ok(()),
         }
     }
 }

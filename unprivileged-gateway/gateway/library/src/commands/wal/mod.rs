@@ -79,11 +79,9 @@ pub fn run(loaded: &Loaded, command: &WalCommand) -> ExitCode {
 }
 
 pub fn run_with_output(loaded: &Loaded, command: &WalCommand, out: &mut dyn Write, err: &mut dyn Write) -> Exit {
-    let result = perform(loaded, command, out, err).and_then(|exit| Ok(out.flush().map(|()| exit)?));
+    let result = perform(loaded, command, out, err).and_then(|exit| Ok(streams::flush(out).map(|()| exit)?));
     match result {
         Ok(exit) => exit,
-        // A closed pipe (`gateway wal export | head`) needs no message.
-        Err(CommandError::Output(e)) if e.kind() == io::ErrorKind::BrokenPipe => Exit::Success,
         Err(CommandError::Output(e)) => {
             let _ = writeln!(err, "error: cannot write the output: {e}");
             Exit::Failed

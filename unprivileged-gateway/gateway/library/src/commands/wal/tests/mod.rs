@@ -327,6 +327,27 @@ async fn verify_and_export_report_damage_and_exit_with_one() {
         let outcome = fixture.run(NEW, &export());
         assert_eq!((outcome.exit, outcome.lines().len()), (Exit::Failed, 20));
         assert!(outcome.err.contains(&name) && outcome.err.contains("is incomplete"), "{}", outcome.err);
+        let mut unread = BufWriter::with_capacity(1 << 20, closed_pipe());
+        assert_eq!(run_with_output(&fixture.loaded(NEW), &export(), &mut unread, &mut io::sink()), Exit::Failed);
+    });
+}
+
+fn closed_pipe() -> io::PipeWriter {
+    io::pipe().unwrap().1
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_closed_stdout_ends_an_export_quietly_but_an_unwritable_file_is_an_error() {
+    let fixture = TestGateway::new();
+    fixture.filled().await;
+    tokio::task::block_in_place(|| {
+        let mut err = Vec::new();
+        let exit = run_with_output(&fixture.loaded(NEW), &export(), &mut closed_pipe(), &mut err);
+        assert_eq!((exit, err.len()), (Exit::Success, 0));
+
+        let outcome = fixture.run(NEW, &WalCommand::Export { signal: None, output: Some("/dev/full".into()) });
+        assert_eq!(outcome.exit, Exit::Failed);
+        assert!(outcome.err.contains("cannot write /dev/full"), "{}", outcome.err);
     });
 }
 
