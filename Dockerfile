@@ -4,7 +4,7 @@
 #     docker build --target probe -t bulkhead-probe .
 #     docker build --target loadgen -t bulkhead-loadgen .
 # `.dockerignore` admits only the files that the build reads. The final stages have no shell, so they cannot use RUN.
-FROM rust:1.95-trixie AS sources
+FROM rust:1.100-trixie AS sources
 RUN apt-get update && apt-get install --yes --no-install-recommends clang llvm libbpf-dev libssl-dev pkg-config python3
 WORKDIR /bulkhead
 COPY . .

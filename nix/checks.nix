@@ -27,7 +27,7 @@ let
       lib.trace "SKIP ${name}: it needs ${lib.getName tool} ${version} on x86-64; `make lint` runs it" (
         pkgs.runCommand "bulkhead-${name}-skipped" { } "touch $out"
       );
-  rustVersion = (lib.importTOML ../Cargo.toml).workspace.package.rust-version;
+  rustVersion = (lib.importTOML ../Cargo.toml).workspace.metadata.toolchain;
   helmVersion = "4.2";
 
   # Each .nix file in vm-tests is a scenario. As in a user's test, its nodes have a read-only `pkgs` without Bulkhead.

@@ -28,7 +28,7 @@ need() {
 need_build_tools() {
     [ -x "$HOME/.cargo/bin/cargo" ] && PATH="$HOME/.cargo/bin:$PATH"
     command -v cargo >/dev/null 2>&1 ||
-        fail "cargo is missing: install Rust 1.95 or newer (rustup, or your distribution), then run this again"
+        fail "cargo is missing: install Rust 1.100 or newer (rustup, or your distribution), then run this again"
     need cc gcc "compiling ring and zstd" || fail "no C compiler: apt-get install gcc"
     need pkg-config pkg-config "finding OpenSSL" || fail "pkg-config is missing: apt-get install pkg-config"
     # Headers are not a command, so this passes a name that is never found, which forces the installation.
@@ -140,8 +140,8 @@ need_conda() {
 # Ensures that node and npm are installed, if possible in a version that the browser tests accept.
 need_node() {
     need node nodejs "building and testing the web UI" && need npm npm "the web UI's packages" || return 1
-    if ! node -e 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)'; then
-        need_conda node-20-or-newer nodejs || true
+    if ! node -e 'process.exit(parseInt(process.versions.node) < 26 ? 1 : 0)'; then
+        need_conda node-26-or-newer nodejs || true
         PATH=$(target_dir)/tools/nodejs/bin:$PATH
     fi
 }

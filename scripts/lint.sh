@@ -24,8 +24,8 @@ python_files() {
         unprivileged-gateway/tests/{destinations,confirmations,operator_input,safeguards}.py \
         unprivileged-gateway/formats/metrics/tests/it \
         nix/tests/{build,sources}.py helm/tests/cluster privileged-probe/tests/languages/bench.py; do
-        MYPYPATH=scripts "$tools/bin/mypy" --strict --ignore-missing-imports --cache-dir "$tools/cache" "$sources" ||
-            return 1
+        MYPYPATH=scripts "$tools/bin/mypy" --strict --python-version 3.11 --ignore-missing-imports \
+            --cache-dir "$tools/cache" "$sources" || return 1
     done
 }
 

@@ -5,7 +5,7 @@ permissions: { contents: read }
 defaults: { run: { shell: bash } }
 env:
   GH_TOKEN: ${{ github.token }}
-  RUSTUP_TOOLCHAIN: "1.95"
+  RUSTUP_TOOLCHAIN: "1.100"
 
 jobs:
   plan:

@@ -4,7 +4,7 @@ on: pull_request
 permissions: { contents: read }
 concurrency: { group: "test-${{ github.ref }}", cancel-in-progress: true }
 env:
-  RUSTUP_TOOLCHAIN: "1.95"
+  RUSTUP_TOOLCHAIN: "1.100"
 
 jobs:
   test:
@@ -18,6 +18,10 @@ jobs:
         # The chart's upgrade test reads the chart of an earlier release from the history.
         with: { fetch-depth: 0, persist-credentials: false }
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --component clippy,rustfmt
+      - uses: actions/setup-python@v6
+        with: { python-version-file: .python-version }
+      - uses: actions/setup-node@v6
+        with: { node-version: 26 }
       - uses: cachix/install-nix-action@v31
       # The jobs share no build, so `make test` keeps its own profile.
       - run: sudo --preserve-env env PATH="$PATH" PROFILE=quick .ci/run ${{ matrix.target }}

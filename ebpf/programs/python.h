@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT OR GPL-2.0-only
  *
- * Walks the frames of CPython 3.8 to 3.14. It finds the sampled thread's state, follows its list of frames, and decodes
+ * Walks the frames of CPython 3.8 to 3.15. It finds the sampled thread's state, follows its list of frames, and decodes
  * the line number of each.
  *
  * Since 3.10, each entry into the interpreter loop keeps a structure on the C stack. Its address identifies the native
@@ -106,7 +106,7 @@ VERIFIED_ALONE int python_frame(__u64 frame)
 {
 	WALK(w, DONE);
 	struct python *py = PYTHON(w);
-	/* 3.14 keeps flags in the lowest bits. */
+	/* Since 3.14, the lowest bits are flags. */
 	__u64 code = word(frame + py->frame_code) & ~3ull, name, id;
 	__s64 offset = word(frame + py->frame_instruction);
 

@@ -191,7 +191,7 @@ class Flake(unittest.TestCase):
             return [name.split("-")[1] for name in names if name.endswith("-skipped")]
 
         self.assertEqual(skipped('"99.0.0"'), ["format", "lint", "docs", "chart"])
-        self.assertEqual(skipped('(lib.importTOML ./Cargo.toml).workspace.package.rust-version + ".1"'), ["chart"])
+        self.assertEqual(skipped('(lib.importTOML ./Cargo.toml).workspace.metadata.toolchain + ".1"'), ["chart"])
 
     def test_every_example_gives_valid_configurations(self):
         NIX.run("build", "--no-link", *NIX.with_stub(), f".#checks.{platform.machine()}-linux.modules")

@@ -11,7 +11,7 @@ use object::elf;
 pub(crate) struct Architecture {
     /// The name in [`std::env::consts::ARCH`].
     name: &'static str,
-    elf_machine: u16,
+    elf_machine: elf::Machine,
     /// The machine of a PE file, before it is combined with the operating system.
     pe_machine: u16,
     /// The dialect of the unwind instructions.
@@ -71,7 +71,7 @@ impl Architecture {
         ALL.into_iter().find(|architecture| architecture.name == std::env::consts::ARCH)
     }
 
-    pub(crate) fn of_elf(machine: u16) -> Option<&'static Architecture> {
+    pub(crate) fn of_elf(machine: elf::Machine) -> Option<&'static Architecture> {
         ALL.into_iter().find(|architecture| architecture.elf_machine == machine)
     }
 

@@ -267,7 +267,10 @@ fn read(path: &Path) -> Result<File, ConfigError> {
     if text.lines().all(|l| l.trim().is_empty() || l.trim_start().starts_with('#')) {
         return Ok(File::default());
     }
-    serde_saphyr::from_str(&text).map_err(|e| ConfigError::Yaml { path: path.to_owned(), why: explain(&text, &e) })
+    // Templates often quote every value, as in `hz: "19"`.
+    let options = serde_saphyr::options! { coerce_quoted_scalars: true };
+    serde_saphyr::from_str_with_options(&text, options)
+        .map_err(|e| ConfigError::Yaml { path: path.to_owned(), why: explain(&text, &e) })
 }
 
 /// Returns the parser's message, after its probable cause if that is invisible.
@@ -452,6 +455,14 @@ mod tests {
             logs.files,
             [pair("syslog", "/var/log/syslog"), pair("syslog", "/var/log/syslog.1"), pair("x", "/x")]
         );
+    }
+
+    #[test]
+    fn numbers_and_booleans_may_be_quoted() {
+        let got = with("peer: { uid: '5' }\ncpu: { hz: \"19\", tables: 'false' }\n", Flags::default())
+            .expect("load the configuration");
+        assert_eq!(got.peer.uid, Some(5));
+        assert_eq!(got.cpu, Some(Cpu { hz: 19, tables: false, ..Cpu::default() }));
     }
 
     #[test]

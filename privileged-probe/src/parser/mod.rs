@@ -110,7 +110,7 @@ fn layout<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>) -> Result<Layout, String> {
     let mut segments = Vec::new();
     for header in elf.elf_program_headers() {
         // Adjacent segments may share a page (lld's layout), so only the executable one counts.
-        if header.p_type(LittleEndian) == elf::PT_LOAD && header.p_flags(LittleEndian) & elf::PF_X != 0 {
+        if header.p_type(LittleEndian) == elf::PT_LOAD && header.p_flags(LittleEndian).contains(elf::PF_X) {
             segments.push(Segment {
                 offset: header.p_offset(LittleEndian),
                 size: header.p_filesz(LittleEndian),

@@ -87,6 +87,7 @@ pub(super) fn load(options: &Options, kernel: (u32, u32)) -> Result<Loaded, Unav
     let cpus = aya::util::online_cpus().map_err(|(what, e)| off(format!("{what}: {e}"), "mount /sys"))?;
     let per_cpus = RING_BYTES_PER_CPU.saturating_mul(cpus.len() as u32).clamp(RING_BYTES_MIN, RING_BYTES_MAX);
     let possible_cpus = aya::util::nr_cpus().map_err(|(what, e)| off(format!("{what}: {e}"), "mount /sys"))?;
+    let counter_cells = possible_cpus.get() as usize * COUNTERS;
     // Without tables only the control cells and the empty directory are needed.
     let table_cells = (if options.tables { options.rows_mib as usize } else { 1 } << 20) / 8;
     let [languages, snprintf, task_regs] =
@@ -104,12 +105,12 @@ pub(super) fn load(options: &Options, kernel: (u32, u32)) -> Result<Loaded, Unav
         needs = "CAP_BPF and `ulimit -l unlimited`";
     }
     let mut ebpf = EbpfLoader::new()
-        .btf(Some(&btf))
+        .btf(&btf)
         // With verbose logs, a rejected program would be reloaded repeatedly with ever larger log buffers.
         .verifier_log_level(VerifierLogLevel::STATS)
         .map_max_entries("samples", per_cpus.next_power_of_two())
         .map_max_entries("table", table_cells as u32)
-        .map_max_entries("counters", (possible_cpus * COUNTERS) as u32)
+        .map_max_entries("counters", counter_cells as u32)
         .override_global("with_languages", &languages, true)
         .override_global("has_snprintf", &snprintf, true)
         .override_global("has_task_pt_regs", &task_regs, true)
@@ -118,7 +119,7 @@ pub(super) fn load(options: &Options, kernel: (u32, u32)) -> Result<Loaded, Unav
         .load(OBJECT)
         .map_err(|e| refused("create the BPF maps", &e, needs))?;
     let table = Table::new(cells(&ebpf, "table", table_cells)?);
-    let counters = cells(&ebpf, "counters", possible_cpus * COUNTERS)?;
+    let counters = cells(&ebpf, "counters", counter_cells)?;
     let page_copies = cells(&ebpf, "page_copies", page::SETS * page::WAYS * page::COPY_CELLS)?;
     table.set(CELL_KEEP_ONE_OF, 1);
     attach(&mut ebpf, PROGRAM, options.hz, &cpus)?;

@@ -3,7 +3,9 @@
 import glob
 import os
 import shutil
+import stat
 import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -79,7 +81,20 @@ def runtimes(name: str) -> list[str]:
     """
     directories = glob.glob(os.environ["BULKHEAD_RUNTIMES"]) if "BULKHEAD_RUNTIMES" in os.environ else []
     found = [shutil.which(name, path=path) for path in ["/usr/bin:/usr/local/bin", *sorted(directories)]]
+    if name == "python3":
+        found.append(own_python())
     return list(filter(None, found)) or [name]
+
+
+def own_python() -> str | None:
+    """Returns the interpreter of the tests, unless it is the system's or the probe's user cannot reach it."""
+    path = Path(sys.executable).resolve()
+    if path.is_relative_to("/usr"):
+        return None
+    if not all(parent.stat().st_mode & stat.S_IXOTH for parent in path.parents):
+        print(f"SKIP profiles of {path}: the probe's user cannot enter its directory")
+        return None
+    return str(path)
 
 
 def java_8_flags(java: str) -> list[str]:

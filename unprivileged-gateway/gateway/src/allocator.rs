@@ -53,7 +53,7 @@ fn is_for_mimalloc(size: usize) -> bool {
 #[inline]
 fn is_of_mimalloc(block: *mut u8) -> bool {
     // SAFETY: the function only looks the address up, and accepts any.
-    !HAS_GLIBC || unsafe { libmimalloc_sys::mi_is_in_heap_region(block.cast()) }
+    !HAS_GLIBC || unsafe { libmimalloc_sys::mi_any_heap_contains(block.cast()) }
 }
 
 struct ByUse;

@@ -62,6 +62,7 @@ async fn tls_proxy(authority: &Authority, behind: SocketAddr) -> SocketAddr {
     roots
         .add(CertificateDer::from_pem_slice(authority.pem().as_bytes()).expect("parse the PEM data"))
         .expect("add the CA certificate");
+    #[expect(deprecated, reason = "the test needs no post-quantum key exchange")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let clients = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone())
         .build()

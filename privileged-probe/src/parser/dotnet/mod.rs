@@ -39,8 +39,9 @@ pub(super) fn is_assembly<'d>(data: impl ReadRef<'d>) -> bool {
 
 pub(super) fn layout<'d>(data: impl ReadRef<'d>) -> Result<Layout, String> {
     let assembly = Assembly::parse(data)?;
-    let is_code =
-        |section: &&pe::ImageSectionHeader| section.characteristics.get(LittleEndian) & pe::IMAGE_SCN_MEM_EXECUTE != 0;
+    let is_code = |section: &&pe::ImageSectionHeader| {
+        section.characteristics.get(LittleEndian).contains(pe::IMAGE_SCN_MEM_EXECUTE)
+    };
     let segment = |section: &pe::ImageSectionHeader| {
         let (offset, size) = section.pe_file_range();
         Segment { offset: offset.into(), size: size.into(), address: section.virtual_address.get(LittleEndian).into() }
@@ -81,7 +82,7 @@ impl<'d, R: ReadRef<'d>> Assembly<'d, R> {
         let mut offset = pe::ImageDosHeader::parse(data).ok()?.nt_headers_offset().into();
         let (headers, directories) = Headers::parse(data, &mut offset).ok()?;
         let sections = headers.sections(data, offset).ok()?;
-        let architecture = Architecture::of_pe(headers.file_header().machine.get(LittleEndian) ^ LINUX);
+        let architecture = Architecture::of_pe(headers.file_header().machine.get(LittleEndian).0 ^ LINUX);
 
         let assembly = Assembly { data, sections, cli_header: &[], architecture };
         let (address, size) = directories.get(pe::IMAGE_DIRECTORY_ENTRY_COM_DESCRIPTOR)?.address_range();

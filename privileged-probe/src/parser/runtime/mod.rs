@@ -41,7 +41,7 @@ struct Image<'a, 'd, R: ReadRef<'d>> {
 pub(super) fn recognise<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>) -> Result<Option<Runtime>, String> {
     let image = Image::new(elf);
     let (runtime, supported) = if image.has("_PyRuntime") && image.has("_PyEval_EvalFrameDefault") {
-        (python::describe(&image), "CPython 3.8 to 3.14 with the GIL")
+        (python::describe(&image), "CPython 3.8 to 3.15 with the GIL")
     } else if image.has("gHotSpotVMStructs") {
         (hotspot::describe(&image), "HotSpot 8 to 25")
     } else if image.has("v8dbg_FirstNonstringType") {

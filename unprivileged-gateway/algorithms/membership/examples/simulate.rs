@@ -29,7 +29,10 @@ fn main() -> ExitCode {
                 println!("{report:?}");
                 ExitCode::SUCCESS
             }
-            Err(broken) => fail(&broken),
+            Err(broken) => {
+                print_violation(&broken);
+                ExitCode::FAILURE
+            }
         };
     }
     if let Some(seed) = number("--hand-over") {
@@ -52,7 +55,7 @@ fn main() -> ExitCode {
         match scenarios::run(seed, false) {
             Ok(report) => reports.push(report),
             Err(why) => {
-                fail(&why);
+                print_violation(&why);
                 broken += 1;
             }
         }
@@ -68,7 +71,7 @@ fn main() -> ExitCode {
         let runs = (from..from + seeds.min(200)).map(|seed| scenarios::crash_in(seed, size, loss));
         let (known, lost): (Vec<_>, Vec<_>) = runs.partition(Result::is_ok);
         for why in lost.iter().filter_map(|run| run.as_ref().err()) {
-            fail(why);
+            print_violation(why);
             broken += 1;
         }
         let known: Vec<Report> = known.into_iter().map(|run| Report { crash: run.ok(), ..Report::default() }).collect();
@@ -90,7 +93,7 @@ fn main() -> ExitCode {
         match scenarios::idle(1, size) {
             Ok(bytes) => println!("idle, {size} nodes: {bytes:.0} bytes/s sent per node"),
             Err(why) => {
-                fail(&why);
+                print_violation(&why);
                 broken += 1;
             }
         }
@@ -120,9 +123,8 @@ fn hand_overs(from: u64, seeds: u64) -> ExitCode {
     if broken == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn fail(broken: &scenarios::InvariantViolation) -> ExitCode {
+fn print_violation(broken: &scenarios::InvariantViolation) {
     println!("{broken}");
-    ExitCode::FAILURE
 }
 
 fn print_summary(what: &str, reports: &[Report], measure: impl Fn(&Report) -> Option<Duration>) {

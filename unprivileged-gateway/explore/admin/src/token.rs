@@ -3,7 +3,6 @@
 //! If the file is deleted, the next start creates a new token.
 
 use config::Secret;
-use rustls::crypto::ring::default_provider;
 use std::fs::{File, Permissions};
 use std::io::{self, Read};
 use std::os::unix::fs::PermissionsExt;
@@ -35,7 +34,7 @@ pub fn token(dir: &Path) -> Result<Secret, TokenError> {
         return Ok(existing);
     }
     let mut bytes = [0; TOKEN_BYTES];
-    default_provider().secure_random.fill(&mut bytes).map_err(|_| TokenError::Random)?;
+    net::certificate::provider().secure_random.fill(&mut bytes).map_err(|_| TokenError::Random)?;
     let text: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     store::private_file::replace(&path, format!("{text}\n").as_bytes()).map_err(failed)?;
     Ok(Secret::new(text))

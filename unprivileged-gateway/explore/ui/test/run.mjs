@@ -8,8 +8,8 @@ import { fileURLToPath } from 'node:url';
 /** Returns why the browser tests cannot run, or null. */
 async function browserProblem() {
   // Playwright ends the process if it is imported by an older version, such as that of Debian 12.
-  if (Number.parseInt(process.versions.node, 10) < 20)
-    return `Playwright needs Node.js 20, and this is ${process.version}. Put a newer one or micromamba on the PATH.`;
+  if (Number.parseInt(process.versions.node, 10) < 26)
+    return `The browser tests need Node.js 26, and this is ${process.version}. Put a newer one or micromamba on the PATH.`;
   if (!process.env.BULKHEAD_BIN_DIR) return 'BULKHEAD_BIN_DIR does not name the directory of the gateway.';
   const { findChromium } = await import('./browser.mjs');
   if (await findChromium()) return null;

@@ -94,7 +94,7 @@ pub fn time_ns(text: &[u8]) -> Option<u64> {
         is_valid &= (tens < 10) & (ones < 10);
         i64::from(tens) * 10 + i64::from(ones)
     });
-    let year = Some(century * 100 + year).filter(|_| is_valid)?;
+    let year = is_valid.then_some(century * 100 + year)?;
     // A leap second is written as 60.
     if !(1..=12).contains(&month) || !(1..=31).contains(&day) || hour > 23 || minute > 59 || second > 60 {
         return None;

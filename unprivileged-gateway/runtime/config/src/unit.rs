@@ -24,35 +24,43 @@ macro_rules! text_format {
 }
 text_format!(
     /// Schema of a byte count.
-    SizeText, "size"
+    SizeText,
+    "size"
 );
 text_format!(
     /// Schema of a time span.
-    DurationText, "duration"
+    DurationText,
+    "duration"
 );
 text_format!(
     /// Schema of an address to listen on.
-    AddressText, "address"
+    AddressText,
+    "address"
 );
 text_format!(
     /// Schema of an address to listen on, or `off`.
-    AddressOrOffText, "address-or-off"
+    AddressOrOffText,
+    "address-or-off"
 );
 text_format!(
     /// Schema of a file or directory name.
-    PathText, "path"
+    PathText,
+    "path"
 );
 text_format!(
     /// Schema of a file or directory name that may be empty.
-    PathOrEmptyText, "path-or-empty"
+    PathOrEmptyText,
+    "path-or-empty"
 );
 text_format!(
     /// Schema of a text that may be empty.
-    FreeText, "free"
+    FreeText,
+    "free"
 );
 text_format!(
     /// Schema of a secret.
-    SecretText, "secret"
+    SecretText,
+    "secret"
 );
 
 /// `#[serde(with = "unit::size")]` on a `u64` of bytes.

@@ -137,16 +137,17 @@ struct Builder<'a, D: Dialect> {
 
 impl<D: Dialect> Builder<'_, D> {
     fn handle(&mut self, event: Event<'_>, at: Location) -> Result<(), D::Error> {
-        if let Event::Scalar(.., Some(_)) | Event::MappingStart(.., Some(_)) | Event::SequenceStart(.., Some(_)) =
-            &event
+        if let Event::Scalar { tag: Some(_), .. }
+        | Event::MappingStart { tag: Some(_), .. }
+        | Event::SequenceStart { tag: Some(_), .. } = &event
         {
             self.dialect.on_tag(at);
         }
 
         match event {
-            Event::DocumentStart(..) if !self.roots.is_empty() => self.dialect.on_further_document(at)?,
-            Event::Scalar(text, style, anchor, _) => {
-                let is_plain = style == ScalarStyle::Plain;
+            Event::DocumentStart { .. } if !self.roots.is_empty() => self.dialect.on_further_document(at)?,
+            Event::Scalar { value: text, style, anchor_id, .. } => {
+                let is_plain = matches!(style, ScalarStyle::Plain { .. });
                 let is_null = is_plain && matches!(&*text, "" | "~" | "null" | "Null" | "NULL");
                 let is_key = self
                     .open
@@ -154,12 +155,16 @@ impl<D: Dialect> Builder<'_, D> {
                     .is_some_and(|open| matches!(open.node.content, Content::Map(_)) && open.key.is_none());
                 let scalar =
                     self.dialect.scalar(RawScalar { text: text.into_owned(), is_plain, is_null, is_key }, at)?;
-                self.finish(Node { at, content: Content::Scalar(scalar) }, anchor)?;
+                self.finish(Node { at, content: Content::Scalar(scalar) }, anchor_id)?;
             }
-            Event::MappingStart(_, anchor, _) => self.begin(Node { at, content: Content::Map(Vec::new()) }, anchor),
-            Event::SequenceStart(_, anchor, _) => self.begin(Node { at, content: Content::List(Vec::new()) }, anchor),
-            Event::MappingEnd | Event::SequenceEnd => self.close(at.place)?,
-            Event::Alias(anchor) => self.alias(anchor, at)?,
+            Event::MappingStart { anchor_id, .. } => {
+                self.begin(Node { at, content: Content::Map(Vec::new()) }, anchor_id)
+            }
+            Event::SequenceStart { anchor_id, .. } => {
+                self.begin(Node { at, content: Content::List(Vec::new()) }, anchor_id)
+            }
+            Event::MappingEnd { .. } | Event::SequenceEnd { .. } => self.close(at.place)?,
+            Event::Alias { anchor_id, .. } => self.alias(anchor_id, at)?,
             _ => {}
         }
         Ok(())

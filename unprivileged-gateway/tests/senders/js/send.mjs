@@ -2,11 +2,10 @@
 // Prints the records as one JSON object, so that a test can compare them with those that a backend received.
 // Usage: node send.mjs json|proto ENDPOINT COUNT
 
-import { context, SpanKind, SpanStatusCode, trace } from '@opentelemetry/api';
-import { SeverityNumber } from '@opentelemetry/api-logs';
+import { context, SeverityNumber, SpanKind, SpanStatusCode, trace } from '@opentelemetry/api';
 import { resourceFromAttributes } from '@opentelemetry/resources';
 import { BatchLogRecordProcessor, LoggerProvider } from '@opentelemetry/sdk-logs';
-import { BasicTracerProvider, BatchSpanProcessor } from '@opentelemetry/sdk-trace-base';
+import { BatchSpanProcessor, TracerProvider } from '@opentelemetry/sdk-trace';
 
 const [form, endpoint, count] = [process.argv[2], process.argv[3], Number(process.argv[4])];
 const suffix = form === 'json' ? 'http' : 'proto';
@@ -17,9 +16,9 @@ const attributes = { 'service.name': `js-${form}`, 'service.namespace': 'sdk', '
 const resource = resourceFromAttributes(attributes);
 const spanExporter = new OTLPTraceExporter({ url: `${endpoint}/v1/traces`, compression: 'gzip' });
 const logExporter = new OTLPLogExporter({ url: `${endpoint}/v1/logs`, compression: 'gzip' });
-const spanProcessor = new BatchSpanProcessor(spanExporter);
+const spanProcessor = new BatchSpanProcessor({ exporter: spanExporter });
 const logProcessor = new BatchLogRecordProcessor({ exporter: logExporter });
-const tracers = new BasicTracerProvider({ resource, spanProcessors: [spanProcessor] });
+const tracers = new TracerProvider({ resource, spanProcessors: [spanProcessor] });
 const loggers = new LoggerProvider({ resource, processors: [logProcessor] });
 const tracer = tracers.getTracer('e2e', '1.2.3');
 const logger = loggers.getLogger('e2e', '1.2.3');

@@ -403,7 +403,8 @@ fn random_fault(rng: &mut Rng, backends: usize, teams: u32, seconds: u64) -> Fau
 
 fn random_event(rng: &mut Rng, kinds: &[u8], backends: usize, teams: u32) -> Event {
     let backend = rng.usize(..backends);
-    let team = Some(rng.u32(..=teams)).filter(|_| !one_in(rng, 4));
+    let number = rng.u32(..=teams);
+    let team = (!one_in(rng, 4)).then_some(number);
     let changes = [
         Change::Timeout,
         Change::Rename,

@@ -495,7 +495,7 @@ fn scrape_config_hash(config: &Config) -> u64 {
 
 /// Returns the system's random number generator, because session numbers must be unpredictable.
 fn randomness() -> Result<impl FnMut() -> u64 + Send + 'static, OpenError> {
-    let source = rustls::crypto::ring::default_provider().secure_random;
+    let source = net::certificate::provider().secure_random;
     source.fill(&mut [0; 8]).map_err(|_| OpenError::Other("the system's random number generator failed".to_owned()))?;
     Ok(move || {
         let mut bytes = [0; 8];

@@ -226,7 +226,7 @@ async fn https_fixture(files: &ServerTls) -> TestAdmin {
 async fn connect_trusting(address: SocketAddr, certificate: &CertificateDer<'_>) -> io::Result<TlsStream<TcpStream>> {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(certificate.clone()).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = net::certificate::provider();
     let config = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     let config = config.with_root_certificates(roots).with_no_client_auth();
     let socket = TcpStream::connect(address).await?;

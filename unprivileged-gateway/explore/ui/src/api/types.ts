@@ -1,6 +1,9 @@
 // Generated from docs/openapi.json by `npm run types`. Change the types in the `api` crate instead.
 
+export type Schema = unknown;
 export type SignalName = 'logs' | 'traces' | 'metrics' | 'profiles';
+/** How a service differs from its usual state. Services are listed in the order of these values. */
+export type ServiceChange = 'more_errors' | 'slower' | 'silent' | 'less_traffic' | 'new' | 'none';
 /** What a node of the map is. `external` is a callee that sends no spans. */
 export type NodeKind = 'service' | 'database' | 'queue' | 'external';
 /**
@@ -20,8 +23,26 @@ export type LineKind =
   | 'own_time';
 export type Symptom = 'errors' | 'delay';
 /** Changes are listed in the order of these values. */
-export type ChangeKind = ('exception' | 'pattern' | 'call' | 'statement' | 'function' | 'memory') | 'status' | 'figure';
-export type ChangeUnit = ('per_request' | 'per_second' | 'ms_per_request' | 'ms_per_second' | 'ms' | 'bytes') | 'share';
+export type ChangeKind =
+  | 'exception'
+  | 'pattern'
+  | 'call'
+  | 'statement'
+  | 'function'
+  | 'memory'
+  /** The share of the responses that have an HTTP status. */
+  | 'status'
+  /** The rate, the failures or a percentile of the requests. */
+  | 'figure';
+export type ChangeUnit =
+  | 'per_request'
+  | 'per_second'
+  | 'ms_per_request'
+  | 'ms_per_second'
+  | 'ms'
+  | 'bytes'
+  /** A number from 0 to 1. */
+  | 'share';
 /** The data of an event named `status`, `logs` or `traces`. */
 export type EventData = StatusResponse | LogsEvent | TracesEvent;
 /** The watches of the Kubernetes API. `state` is `off` if Kubernetes is not configured or was not found. */
@@ -40,22 +61,23 @@ export type KubernetesSnapshot = {
   server: string;
   /** How long records have been waiting for pods on which a rule depends. It is omitted if none wait. */
   waiting_for_pods_ms?: number | null;
-} & KubernetesSnapshot1;
-export type KubernetesSnapshot1 =
-  { state: 'off' } | { state: 'connecting' } | { state: 'reachable' } | { state: 'unreachable'; why: string };
+} & ({ state: 'off' } | { state: 'connecting' } | { state: 'reachable' } | { state: 'unreachable'; why: string });
 /** The states of a node, in order of increasing urgency. */
 export type NodeState = 'ok' | 'behind' | 'silent' | 'failing';
 /** A pod or process, which links records to CPU profiles. */
-export type Instance = { namespace: string; pod: string } | { pid: number };
-/** How a service differs from its usual state. Services are listed in the order of these values. */
-export type ServiceChange = 'more_errors' | 'slower' | 'silent' | 'less_traffic' | 'new' | 'none';
+export type Instance =
+  | { namespace: string; pod: string }
+  /** A process on this machine that is not in a container. */
+  | { pid: number };
 /** Where a profile comes from. */
 export type ProfileSource = 'probe' | 'pull' | 'push';
-export type TraceState = ('sent' | 'undecided' | 'not_chosen') | 'unknown';
+export type TraceState =
+  | 'sent'
+  | 'undecided'
+  | 'not_chosen'
+  /** The decisions of that time are not on this node. */
+  | 'unknown';
 
-export interface Schema {
-  [k: string]: unknown;
-}
 /** The gateway's addresses, as a user would type them. A listener that is off is absent. */
 export interface Addresses {
   /** The full URL of the push API, including the path. */
@@ -77,11 +99,12 @@ export interface AlertReleaseResponse {
   ignored: number;
   /** The number of selections above the maximum for one notification. They were not released. */
   omitted: number;
+  /** The sum of the releases. */
   released: ReleaseResponse;
   /** The number of different selections that were released. */
   selections: number;
 }
-/** The sum of the releases. */
+/** The result of a release. The counted records are synced for delivery, and are sent like any backlog. */
 export interface ReleaseResponse {
   /** The destinations that hold records back or have done so, including those that get nothing. */
   destinations: DestinationRelease[];
@@ -305,7 +328,7 @@ export interface Call {
  */
 export interface Figures {
   /** One of `more_errors`, `slower` and `none`. */
-  change: 'more_errors' | 'slower' | 'silent' | 'less_traffic' | 'new' | 'none';
+  change: ServiceChange;
   /**
    * The calls that only the client has marked as failed, as it does after a status of 4xx. They are no
    * errors.
@@ -453,6 +476,7 @@ export interface ChangesResponse {
   figures: Change[];
   /** Sentences that say what could not be compared. */
   notes: string[];
+  /** What the records of both sides cover. */
   searched: Searched;
 }
 export interface ComparedSide {
@@ -462,7 +486,7 @@ export interface ComparedSide {
   /** The `service.version`, or an empty string if time ranges are compared. */
   version: string;
 }
-/** What the records of both sides cover. */
+/** How far a search has come, and which nodes took part. */
 export interface Searched {
   /** The time before which some node has deleted records. It is set if the requested range begins earlier. */
   deleted_before_ms: number | null;
@@ -666,37 +690,13 @@ export interface CountResponse {
   is_cut: boolean;
   /** The number of records that are in none of `groups`. */
   other: number;
-  searched: Searched1;
+  /** While `has_more` is true, the counts before `reached_ms` are too low. */
+  searched: Searched;
   step_ms: number;
   /** The start of the first column, and the length of each. Both are 0 without columns. */
   t0_ms: number;
-  total: CountGroup1;
-}
-/** While `has_more` is true, the counts before `reached_ms` are too low. */
-export interface Searched1 {
-  /** The time before which some node has deleted records. It is set if the requested range begins earlier. */
-  deleted_before_ms: number | null;
-  /** Whether a part of the time range has not been searched yet. */
-  has_more: boolean;
-  /** The nodes that were asked, beginning with the one that responds. */
-  nodes: NodeAnswer[];
-  /** While `has_more` is true, the time up to which the search has come. */
-  reached_ms: number;
-  /** The number of damaged records in the searched part. */
-  unreadable: number;
-}
-/** All matching records. */
-export interface CountGroup1 {
-  /** The number of records in each column. */
-  columns: number[];
-  count: number;
-  /** The number of failed spans. Like the percentiles of their durations, it says nothing about lines. */
-  failed: number;
-  p50_ms: number | null;
-  p95_ms: number | null;
-  p99_ms: number | null;
-  /** The value of each field. It is empty if the records do not have the field. */
-  values: string[];
+  /** All matching records. */
+  total: CountGroup;
 }
 /** Compares the containers, monitors, annotated pods or nodes that exist with those that are collected. */
 export interface Coverage {
@@ -894,10 +894,12 @@ export interface StatusResponse {
   kubernetes: KubernetesSnapshot;
   memory: MemoryStatus;
   node: NodeStatus;
-  nodes?: AllNodes1;
+  /** It is there in the stream of events and with `scope=cluster`, if there are other nodes. */
+  nodes?: AllNodes;
   now_ms: number;
   /** The latest times since the start in which a destination has accepted nothing, oldest first. */
   outages: Outage[];
+  /** The problems of this gateway, and with `nodes` those of all nodes. */
   problems: ProblemList;
   quarantine: QuarantineStatus;
   ready: Readiness;
@@ -957,23 +959,7 @@ export interface NodeStatus {
   started_ms: number;
   version: string;
 }
-/** It is there in the stream of events and with `scope=cluster`, if there are other nodes. */
-export interface AllNodes1 {
-  count: number;
-  /** The sums over the nodes that accept queries. Only the names, the state and the counts are set. */
-  destinations: DestinationStatus[];
-  /** The services that have an open incident. */
-  incidents: string[];
-  /** The latest outages of the other nodes. */
-  outages: Outage[];
-  problems: NodeProblem[];
-  /** The refused records of those nodes, by signal. */
-  refused: { [k: string]: number };
-  targets: TargetCounts;
-  /** The number of the other nodes that have a problem, and the 20 most urgent of them. */
-  with_problems: number;
-}
-/** The problems of this gateway, and with `nodes` those of all nodes. */
+/** The problems of one node, or of all nodes. */
 export interface ProblemList {
   /** What is collected, compared with what Kubernetes says exists. */
   coverage: Coverage[];
@@ -1225,23 +1211,10 @@ export interface FieldsResponse {
 export interface FiguresPeriod {
   from_ms: number;
   /** What the stored records cover. It is omitted for the live figures. */
-  searched?: Searched2 | null;
+  searched?: Searched | null;
   /** The length of each of the 15 periods of a curve or trend. The last one contains `to_ms`. */
   step_ms: number;
   to_ms: number;
-}
-/** How far a search has come, and which nodes took part. */
-export interface Searched2 {
-  /** The time before which some node has deleted records. It is set if the requested range begins earlier. */
-  deleted_before_ms: number | null;
-  /** Whether a part of the time range has not been searched yet. */
-  has_more: boolean;
-  /** The nodes that were asked, beginning with the one that responds. */
-  nodes: NodeAnswer[];
-  /** While `has_more` is true, the time up to which the search has come. */
-  reached_ms: number;
-  /** The number of damaged records in the searched part. */
-  unreadable: number;
 }
 /** The state of the log files at the last scan. */
 export interface FileReport {
@@ -1300,7 +1273,8 @@ export interface FleetNode {
   /** Records that were damaged on disk or dropped without a rule, summed over the destinations. */
   lost_records: number;
   name: string;
-  problems?: ProblemList1;
+  /** It is omitted by a version that has no list of problems. */
+  problems?: ProblemList;
   report_age_ms: number;
   state: NodeState;
   version: string;
@@ -1308,15 +1282,6 @@ export interface FleetNode {
   waiting_bytes: number;
   /** The records of that backlog. It is 0 from a version that does not report them. */
   waiting_records: number;
-}
-/** It is omitted by a version that has no list of problems. */
-export interface ProblemList1 {
-  /** What is collected, compared with what Kubernetes says exists. */
-  coverage: Coverage[];
-  /** The minimum number of further problems, for which the list has no room. */
-  omitted: number;
-  /** The problems, most urgent first. */
-  problems: Problem[];
 }
 export interface FleetResponse {
   /** The nodes, most urgent first. */
@@ -1413,7 +1378,7 @@ export interface LogLineSearchPage {
   next: string;
   /** The records in the requested order of their own times. A record that several nodes hold occurs once. */
   records: LogLine[];
-  searched: Searched2;
+  searched: Searched;
 }
 export interface LogPattern {
   count: number;
@@ -1458,18 +1423,9 @@ export interface NodeHealth {
   /** The most urgent problem. */
   problem: NodeProblem | null;
   /** It is null from a version that has no list of problems. */
-  problems: ProblemList2 | null;
+  problems: ProblemList | null;
   refused: { [k: string]: number };
   targets: TargetCounts;
-}
-/** The problems of one node, or of all nodes. */
-export interface ProblemList2 {
-  /** What is collected, compared with what Kubernetes says exists. */
-  coverage: Coverage[];
-  /** The minimum number of further problems, for which the list has no room. */
-  omitted: number;
-  /** The problems, most urgent first. */
-  problems: Problem[];
 }
 export interface NodePurge {
   /** Why the node has not answered, or could not delete the records. */
@@ -1525,7 +1481,7 @@ export interface PatternsResponse {
   /** Whether the counts are estimates, because the lines had too many different texts. */
   sampled: boolean;
   /** What the counts cover. It is omitted for the local view. */
-  searched?: Searched2 | null;
+  searched?: Searched | null;
 }
 /** A decoded payload. */
 export interface Payload {
@@ -1535,7 +1491,7 @@ export interface Payload {
    * (`series`), an envelope as in `gateway wal export` (`frame`), or a payload that is invalid or larger than
    * 1 MiB (`base64`).
    */
-  value: { [k: string]: unknown };
+  value: unknown;
 }
 /** A member in the format of Alloy's API. */
 export interface Peer {
@@ -1621,7 +1577,8 @@ export interface ProbeStatus {
   at_ns: number;
   /** The CPU time of the probe's BPF programs, or 0 if it is unknown. */
   bpf_ns: number;
-  caps: CapabilitySets1;
+  /** The capabilities, as reported by the kernel. */
+  caps: CapabilitySets;
   /** The paths that keep the probe from naming the functions of running processes. */
   closed_paths?: ClosedPath[];
   /** The CPU time of the probe. */
@@ -1664,19 +1621,6 @@ export interface ProbeStatus {
   /** Samples that were dropped from the stacks ring before they were acknowledged. */
   stacks_dropped: number;
   uid: number;
-}
-/** The capabilities, as reported by the kernel. */
-export interface CapabilitySets1 {
-  /** The capabilities that are kept across any exec. */
-  ambient: number;
-  /** The upper limit of the capabilities that the process can gain. */
-  bounding: number;
-  /** The capabilities that are in effect. */
-  effective: number;
-  /** The capabilities that are kept across an exec with file capabilities. */
-  inheritable: number;
-  /** The capabilities that the process may make effective. */
-  permitted: number;
 }
 /** The problems of one node, or of all nodes. */
 export interface ProblemsResponse {
@@ -1737,7 +1681,7 @@ export interface ProcessesResponse {
 }
 export interface ProcessesSearch {
   processes: ProcessesResponse;
-  searched: Searched2;
+  searched: Searched;
 }
 /** One flame graph. */
 export interface ProfileResponse {
@@ -1784,7 +1728,7 @@ export interface SourceSamples {
 }
 export interface ProfileSearch {
   profile: ProfileResponse;
-  searched: Searched2;
+  searched: Searched;
 }
 export interface PurgeResponse {
   destinations: PurgedItems[];
@@ -1878,25 +1822,6 @@ export interface RelabelingStep {
   /** The labels after the rule, or null if it dropped the target. */
   labels: { [k: string]: string } | null;
 }
-/** The result of a release. The counted records are synced for delivery, and are sent like any backlog. */
-export interface ReleaseResponse1 {
-  /** The destinations that hold records back or have done so, including those that get nothing. */
-  destinations: DestinationRelease[];
-  /** Whether a node has reached its limit of records. The same request then releases the next ones. */
-  is_cut: boolean;
-  /** Whether a node is still searching. It continues, and the numbers are those that it has reached. */
-  is_running: boolean;
-  /** The number of newly released log lines. A line counts once for each destination that gets it. */
-  logs: number;
-  /** The nodes that were asked, beginning with the one that responds. */
-  nodes: NodeAnswer[];
-  /** The number of matching records that an earlier release or tail sampling has sent. */
-  released_earlier: number;
-  /** The number of newly released spans, counted in the same way. */
-  spans: number;
-  /** The number of damaged records in the searched part of the WALs. */
-  unreadable: number;
-}
 export interface ReplayResponse {
   destination: string;
   signals: SignalReplay[];
@@ -1938,7 +1863,7 @@ export interface Replica {
 export interface ReplicasResponse {
   /** Those with the most memory come first, up to 100. */
   replicas: Replica[];
-  searched: Searched2;
+  searched: Searched;
 }
 /** The requests of a service whose spans have one name. */
 export interface Route {
@@ -2082,7 +2007,7 @@ export interface SelectionResponse {
   compared: number;
   /** This is empty if the spans have not failed, and are no slower than the others. */
   differences: Cause[];
-  searched: Searched2;
+  searched: Searched;
   /** The number of the selected spans, and of those that have the names which were compared. */
   selected: number;
 }
@@ -2139,18 +2064,10 @@ export interface ServiceMapResponse {
   /** Whether services or calls were omitted because there are too many or a name is too long. */
   is_cut: boolean;
   nodes: MapNode[];
-  period: FiguresPeriod1;
+  /** The time range of the figures, and the length of a period of the curves. */
+  period: FiguresPeriod;
   /** The incidents in which no difference was found. */
   unexplained: Cause[];
-}
-/** The time range of the figures, and the length of a period of the curves. */
-export interface FiguresPeriod1 {
-  from_ms: number;
-  /** What the stored records cover. It is omitted for the live figures. */
-  searched?: Searched2 | null;
-  /** The length of each of the 15 periods of a curve or trend. The last one contains `to_ms`. */
-  step_ms: number;
-  to_ms: number;
 }
 /**
  * One service, or one of its routes. The exceptions, statements and comparisons come from the stored
@@ -2168,11 +2085,14 @@ export interface ServiceResponse {
   failed: Comparison;
   /** The nodes that were asked. It is omitted if no other node was. */
   nodes?: NodeAnswer[];
-  period: FiguresPeriod2;
-  requests: Route1;
+  /** The time range of the figures, and the length of a period of the curves. */
+  period: FiguresPeriod;
+  /** The requests of the chosen route. Without one, it has all requests and an empty name. */
+  requests: Route;
   /** The routes that have changed, and then the busiest. */
   routes: Route[];
-  slow: Comparison1;
+  /** The slow requests take longer than `slow_above_ms`. */
+  slow: Comparison;
   /** This is that of the figures during a slowdown, and otherwise the p95 of the examined requests. */
   slow_above_ms: number | null;
   /** The end of the oldest span that was examined, or null if the service has none. */
@@ -2182,31 +2102,6 @@ export interface ServiceResponse {
   summary: ServiceSummary;
   /** Its incidents in which no difference was found. */
   unexplained: Cause[];
-}
-/** The time range of the figures, and the length of a period of the curves. */
-export interface FiguresPeriod2 {
-  from_ms: number;
-  /** What the stored records cover. It is omitted for the live figures. */
-  searched?: Searched2 | null;
-  /** The length of each of the 15 periods of a curve or trend. The last one contains `to_ms`. */
-  step_ms: number;
-  to_ms: number;
-}
-/** The requests of the chosen route. Without one, it has all requests and an empty name. */
-export interface Route1 {
-  curves: Curves;
-  figures: Figures;
-  /** The name of the spans. It is `(other)` for those beyond the maximum number of routes. */
-  name: string;
-  /** The `q` that finds the traces. */
-  search: string;
-}
-/** Compares the failed or the slow requests with the others. */
-export interface Comparison1 {
-  /** The largest differences that are unlikely to be chance, up to 8. */
-  differences: Difference[];
-  others: number;
-  requests: number;
 }
 /** The database statements that differ only in their values. */
 export interface Statement {
@@ -2299,19 +2194,11 @@ export interface ServicesResponse {
   is_cut: boolean;
   /** The nodes that were asked. It is omitted if no other node was. */
   nodes?: NodeAnswer[];
-  period: FiguresPeriod3;
+  /** The time range of the figures, and the length of a period of the curves. */
+  period: FiguresPeriod;
   services: ServiceSummary[];
   /** The incidents in which no difference was found. Their `origin` only has the symptom, and is not to blame. */
   unexplained: Cause[];
-}
-/** The time range of the figures, and the length of a period of the curves. */
-export interface FiguresPeriod3 {
-  from_ms: number;
-  /** What the stored records cover. It is omitted for the live figures. */
-  searched?: Searched2 | null;
-  /** The length of each of the 15 periods of a curve or trend. The last one contains `to_ms`. */
-  step_ms: number;
-  to_ms: number;
 }
 /** Records that will be quarantined at the next retry. */
 export interface SetAsideRecords {
@@ -2383,7 +2270,7 @@ export interface SpanSearchPage {
   next: string;
   /** The records in the requested order of their own times. A record that several nodes hold occurs once. */
   records: Span[];
-  searched: Searched2;
+  searched: Searched;
 }
 /** A stage `drop` or `sample`. */
 export interface StageSaving {
@@ -2483,7 +2370,7 @@ export interface TraceSummarySearchPage {
   next: string;
   /** The records in the requested order of their own times. A record that several nodes hold occurs once. */
   records: TraceSummary[];
-  searched: Searched2;
+  searched: Searched;
 }
 export interface TracesResponse {
   covers: CoveredRange;

@@ -112,7 +112,7 @@ pub(crate) fn in_text(line: &[u8]) -> Option<Written> {
         return unix(word, None);
     }
     let is_prefix = !word.iter().any(u8::is_ascii_lowercase) && Zone::abbreviated(word).is_none();
-    let rest = Some(rest.trim_ascii_start()).filter(|_| is_prefix)?;
+    let rest = is_prefix.then_some(rest.trim_ascii_start())?;
     Cursor(rest.strip_prefix(b"[").unwrap_or(rest)).civil().map(Written::Civil)
 }
 
@@ -274,7 +274,7 @@ impl WallClock {
 
     /// Each container may have its own zone, which shows in the difference to the runtime's time.
     fn in_zone_of_writer(&self) -> Option<i128> {
-        let now = Some(i128::from(self.reference.at)).filter(|_| self.reference.is_of_writing)?;
+        let now = self.reference.is_of_writing.then_some(i128::from(self.reference.at))?;
         let step = 15 * MINUTE_NS;
         let offset = (self.as_utc - now + step / 2).div_euclid(step) * step;
         let at = self.as_utc - offset;

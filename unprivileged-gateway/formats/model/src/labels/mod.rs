@@ -43,7 +43,7 @@ impl Labels {
     /// Returns the labels, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> + Clone {
         let mut from = 0;
-        self.ends.chunks_exact(2).map(move |ends| {
+        self.ends.as_chunks::<2>().0.iter().map(move |ends| {
             let name = ends[0] as usize;
             let value = ends[1] as usize;
             let pair = (self.text.get(from..name), self.text.get(name..value));
@@ -80,8 +80,9 @@ impl Labels {
             from = range.to;
             range
         };
-        let pair = |ends: &[u32]| Pair { name: next_range(ends[0]), value: next_range(ends[1]) };
-        LabelsBuilder { text: self.text.to_string(), pairs: self.ends.chunks_exact(2).map(pair).collect(), garbage: 0 }
+        let pair = |&[name, value]: &[u32; 2]| Pair { name: next_range(name), value: next_range(value) };
+        let pairs = self.ends.as_chunks().0.iter().map(pair).collect();
+        LabelsBuilder { text: self.text.to_string(), pairs, garbage: 0 }
     }
 }
 

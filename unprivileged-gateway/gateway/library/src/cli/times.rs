@@ -2,7 +2,7 @@
 
 use jiff::civil::{DateTime, Time};
 use jiff::tz::TimeZone;
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 use model::quantity::parse_duration;
 
 const EXPECTED: &str =
@@ -23,8 +23,8 @@ impl End {
     }
 }
 
-fn now() -> Zoned {
-    Timestamp::now().to_zoned(config::local_zone().unwrap_or(TimeZone::UTC))
+fn now() -> ZonedDateTime {
+    Timestamp::now().to_zoned_datetime(config::local_zone().unwrap_or(TimeZone::UTC))
 }
 
 pub(super) fn unix_ms(text: &str) -> Result<u64, &'static str> {
@@ -35,7 +35,7 @@ pub(super) fn end(text: &str) -> Result<End, &'static str> {
     read(text, &now()).ok_or(EXPECTED)
 }
 
-fn read(text: &str, now: &Zoned) -> Option<End> {
+fn read(text: &str, now: &ZonedDateTime) -> Option<End> {
     let ms = |at: Timestamp| u64::try_from(at.as_millisecond()).ok();
     let exact = |ms| Some(End { ms, next_day_ms: None });
     if text == "all" {
@@ -48,7 +48,7 @@ fn read(text: &str, now: &Zoned) -> Option<End> {
         return exact(ms(at)?);
     }
     if let Ok(at) = text.parse::<DateTime>() {
-        return exact(ms(at.to_zoned(now.time_zone().clone()).ok()?.timestamp())?);
+        return exact(ms(at.to_zoned_datetime(now.time_zone().clone()).ok()?.timestamp())?);
     }
     let (clock, now) =
         text.strip_suffix('Z').map_or((text, now.clone()), |clock| (clock, now.with_time_zone(TimeZone::UTC)));
@@ -65,7 +65,7 @@ mod tests {
     #[test]
     fn a_time_without_a_zone_is_local_and_a_time_of_day_is_the_latest_one() {
         let zone = TimeZone::fixed(jiff::tz::offset(2));
-        let now = "2026-03-02T08:00Z".parse::<Timestamp>().unwrap().to_zoned(zone);
+        let now = "2026-03-02T08:00Z".parse::<Timestamp>().unwrap().to_zoned_datetime(zone);
         let shown = |ms: u64| Timestamp::from_millisecond(ms as i64).unwrap().to_string();
         for (text, expected) in [
             ("2h", "2026-03-02T06:00:00Z"),

@@ -264,7 +264,7 @@ impl Compiler<'_> {
             let compiled = self.expression(key, &name, expression)?;
             let matches = |text: &str| compiled.holds(text.into(), &Arena::default()) == Ok(true);
             let is_general = name.meaning == Some(Meaning::Source) && (matches(ANY_TEXT) || matches(""));
-            let names = [Some(&name).filter(|_| !is_general || attribute.is_none()), attribute.as_ref()];
+            let names = [(!is_general || attribute.is_none()).then_some(&name), attribute.as_ref()];
             // A missing attribute is empty, which must not outvote a field that has a value.
             let names = names.into_iter().flatten().take(if matches("") { 1 } else { 2 });
             let tests = names.map(|name| Condition(tested(name, compiled.clone())));

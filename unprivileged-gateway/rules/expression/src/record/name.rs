@@ -261,7 +261,7 @@ impl Name {
     /// Returns the names of the labels and attributes that it may refer to, in order of preference.
     #[inline]
     pub fn keys(&self) -> impl Iterator<Item = &str> + Clone {
-        [Some(&*self.key).filter(|_| self.reads_attribute), self.alias].into_iter().flatten()
+        [self.reads_attribute.then_some(&*self.key), self.alias].into_iter().flatten()
     }
 
     /// Returns the same for the labels of a series.

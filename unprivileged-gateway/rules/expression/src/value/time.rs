@@ -2,7 +2,7 @@
 
 use crate::Fault;
 use jiff::tz::{Offset, TimeZone};
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 
 pub(crate) const TIME_OUT_OF_RANGE: Fault = Fault::Invalid("the time is out of range");
 
@@ -13,10 +13,10 @@ pub struct Time {
     pub offset_s: i32,
 }
 
-pub(crate) fn zoned(time: Time) -> Result<Zoned, Fault> {
+pub(crate) fn zoned(time: Time) -> Result<ZonedDateTime, Fault> {
     let offset = Offset::from_seconds(time.offset_s).map_err(|_| TIME_OUT_OF_RANGE)?;
     let at = Timestamp::from_nanosecond(time.unix_ns.into()).map_err(|_| TIME_OUT_OF_RANGE)?;
-    Ok(at.to_zoned(TimeZone::fixed(offset)))
+    Ok(at.to_zoned_datetime(TimeZone::fixed(offset)))
 }
 
 pub(crate) fn rfc3339(time: Time) -> Result<String, Fault> {

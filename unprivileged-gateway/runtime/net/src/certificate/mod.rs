@@ -28,6 +28,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// Returns the provider for rustls. It is always passed explicitly, so that no crate chooses another one.
+#[expect(deprecated, reason = "ring has no post-quantum key exchange, but QUIC and rcgen use it as well")]
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

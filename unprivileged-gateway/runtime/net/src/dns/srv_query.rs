@@ -100,7 +100,7 @@ fn request<'a>(name: &Name<'a>, uses_edns: bool) -> Result<Packet<'a>, QueryErro
     request.set_flags(PacketFlag::RECURSION_DESIRED);
     request.questions.push(Question::new(name.clone(), TYPE::SRV.into(), CLASS::IN.into(), false));
     if uses_edns {
-        *request.opt_mut() = Some(OPT { opt_codes: Vec::new(), udp_packet_size: EDNS_BYTES, version: 0 });
+        *request.opt_mut() = Some(OPT { opt_codes: Vec::new(), udp_packet_size: EDNS_BYTES, version: 0, flags: 0 });
     }
     Ok(request)
 }

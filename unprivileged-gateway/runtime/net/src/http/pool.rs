@@ -112,6 +112,7 @@ impl Pool {
     }
 
     /// Sends a request. An HTTP/1 connection returns to the pool at once, and is ready when the body has been read.
+    #[expect(clippy::result_large_err, reason = "hyper's error returns the request, so that it can be sent again")]
     pub(super) async fn send(
         &self,
         mut connection: Pooled,

@@ -245,7 +245,7 @@ async fn tls_token_server(name: &str) -> (String, tempfile::NamedTempFile) {
     let file = tempfile::NamedTempFile::new().expect("failed to create a temporary file");
     std::fs::write(&file, generated.cert.pem()).expect("failed to write the file");
     let key = rustls::pki_types::PrivatePkcs8KeyDer::from(generated.signing_key.serialize_der());
-    let config = rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let config = rustls::ServerConfig::builder_with_provider(crate::certificate::provider())
         .with_safe_default_protocol_versions()
         .and_then(|builder| {
             builder.with_no_client_auth().with_single_cert(vec![generated.cert.der().clone()], key.into())

@@ -1,5 +1,5 @@
 module shop
 
-go 1.21
+go 1.27
 
-require go.uber.org/zap v1.27.0
+require go.uber.org/zap v1.28.0

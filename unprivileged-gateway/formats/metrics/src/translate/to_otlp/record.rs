@@ -90,7 +90,7 @@ impl<'a> Metadata<'a> {
 
     /// Returns the histogram or summary that a scraped series is a part of.
     pub(super) fn part_of(self, series: &Series<'a>) -> Option<(Metric<'a>, Role)> {
-        let name = Some(series.name()).filter(|_| self.record.origin == SeriesSource::Scrape)?;
+        let name = (self.record.origin == SeriesSource::Scrape).then_some(series.name())?;
         let step = |label| value_of(series, label)?.parse().ok().map(Role::Step);
         let (name, role, only) = match name.rsplit_once('_') {
             _ if value_of(series, "quantile").is_some() && self.family(name, series).is_some() => {

@@ -47,7 +47,7 @@ fn results_match_prometheus_except_for_listed_differences() {
     let mut mismatches = Vec::new();
     for case in &cases {
         let theirs = |recorded: &Value| match &recorded["error"] {
-            Value::Null => Ok(Some(labels(&recorded["result"])).filter(|_| !recorded["result"].is_null())),
+            Value::Null => Ok((!recorded["result"].is_null()).then(|| labels(&recorded["result"]))),
             _ => Err(()),
         };
         let ours = run_case(case);

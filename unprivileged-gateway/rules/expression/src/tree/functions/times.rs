@@ -7,7 +7,7 @@ use super::call::Arguments;
 use super::{Function, INT, Kind, Parameter, Prepared, TEXT, converter, optional, required};
 use crate::value::{TIME_OUT_OF_RANGE, zoned};
 use crate::{Fault, Time, Type, Value};
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use jiff::tz::TimeZone;
 
 const SECOND_NS: i64 = 1_000_000_000;
@@ -79,7 +79,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     converter("Year", TIME, Type::Int, |call| part(call, |time| time.year().into())),
 ];
 
-fn part<'a>(call: &Arguments<'_, 'a>, get: fn(&Zoned) -> i64) -> Result<Value<'a>, Fault> {
+fn part<'a>(call: &Arguments<'_, 'a>, get: fn(&ZonedDateTime) -> i64) -> Result<Value<'a>, Fault> {
     Ok(Value::Int(get(&zoned(call.time(0)?)?)))
 }
 

@@ -61,7 +61,7 @@ async fn both_listeners_serve_tls() -> Outcome {
     export(listeners.grpc, client(&ca, None)).await?;
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(ca.pem().as_bytes())?)?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = net::certificate::provider();
     let builder = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     let config = builder.with_root_certificates(roots).with_no_client_auth();
     let socket = dial(listeners.http).await?;

@@ -267,9 +267,9 @@ impl SimCluster {
     fn settle(&mut self) -> Result<(), String> {
         self.world.net.cut.clear();
         self.open = [true; 2];
-        for at in 0..self.members.len() {
-            self.members[at].disk.disarm();
-            self.members[at].state_disk.set_read_only(false);
+        for member in &mut self.members {
+            member.disk.disarm();
+            member.state_disk.set_read_only(false);
         }
         self.quiet = true;
         let begun = self.world.now;

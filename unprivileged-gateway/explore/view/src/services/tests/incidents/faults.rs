@@ -141,7 +141,7 @@ pub(super) const KINDS: [Kind; 19] = [
         let edge = any_edge(rng, system, |edge| is_database(&edge.target))?;
         let repeats = (between(rng, 300.0, 800.0) / system.step(edge).ms / system.step(edge).count.1 as f64) as u64;
         let effects = vec![(Site::Step(edge), Effect { repeats: Some(repeats), ..always() })];
-        Some(Fault { effects, deployed: Some(edge.caller), origin: named(edge.caller) }).filter(|_| repeats <= 150)
+        (repeats <= 150).then(|| Fault { effects, deployed: Some(edge.caller), origin: named(edge.caller) })
     }),
     ("a caller stalls", |rng, system| {
         let effect = Effect { share: between(rng, 0.4, 0.9), stall_ms: between(rng, 400.0, 1_000.0), ..always() };
