@@ -9,7 +9,7 @@ import { fileURLToPath } from 'node:url';
 async function browserProblem() {
   // Playwright ends the process if it is imported by an older version, such as that of Debian 12.
   if (Number.parseInt(process.versions.node, 10) < 26)
-    return `The browser tests need Node.js 26, and this is ${process.version}. Put a newer one or micromamba on the PATH.`;
+    return `The tests need Node.js 26, and this is ${process.version}. Put a newer one or micromamba on the PATH.`;
   if (!process.env.BULKHEAD_BIN_DIR) return 'BULKHEAD_BIN_DIR does not name the directory of the gateway.';
   const { findChromium } = await import('./browser.mjs');
   if (await findChromium()) return null;
