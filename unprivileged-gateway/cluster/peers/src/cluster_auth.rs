@@ -163,11 +163,12 @@ fn keying_material(connection: &Connection, side: Role, node: &[u8]) -> Option<[
 
 /// Builds the successor's TLS configuration, with a self-signed certificate.
 pub(crate) fn server() -> Result<Arc<rustls::ServerConfig>, CertificateError> {
-    let certified = rcgen::generate_simple_self_signed([ANY_NAME.to_owned()])?;
-    let key = PrivateKeyDer::try_from(certified.signing_key.serialize_der()).map_err(CertificateError::InvalidKey)?;
+    let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+    let certificate = rcgen::CertificateParams::new([ANY_NAME.to_owned()])?.self_signed(&pair)?;
+    let key = PrivateKeyDer::try_from(pair.serialize_der()).map_err(CertificateError::InvalidKey)?;
     let mut config = rustls::ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])
-        .and_then(|builder| builder.with_no_client_auth().with_single_cert(vec![certified.cert.der().clone()], key))?;
+        .and_then(|builder| builder.with_no_client_auth().with_single_cert(vec![certificate.der().clone()], key))?;
     config.alpn_protocols = vec![HAND_OVER_ALPN.to_vec(), QUERY_ALPN.to_vec()];
     Ok(Arc::new(config))
 }

@@ -24,7 +24,7 @@ impl CertificateAuthority {
     pub fn new(directory: &Path) -> io::Result<CertificateAuthority> {
         let mut params = CertificateParams::new(Vec::new()).map_err(io::Error::other)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let key = KeyPair::generate().map_err(io::Error::other)?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(io::Error::other)?;
         let issuer = CertifiedIssuer::self_signed(params, key).map_err(io::Error::other)?;
         std::fs::create_dir_all(directory)?;
         std::fs::write(directory.join("ca.pem"), issuer.pem())?;
@@ -76,7 +76,7 @@ impl CertificateAuthority {
         let mut params = CertificateParams::new(names).map_err(io::Error::other)?;
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
         change(&mut params);
-        let key = KeyPair::generate().map_err(io::Error::other)?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(io::Error::other)?;
         let certificate = params.signed_by(&key, &self.issuer).map_err(io::Error::other)?;
         let pair =
             Pair { cert: self.directory.join(format!("{file}.pem")), key: self.directory.join(format!("{file}.key")) };

@@ -237,7 +237,8 @@ mod tests {
     #[test]
     fn a_certificate_is_due_for_renewal_after_a_month_and_expires_after_a_year() {
         let [one, same, other] = ["a", "a", "b"].map(|secret| Authority::of_secret(secret.as_bytes()).unwrap());
-        let certificate = one.issue("north", 7, KeyPair::generate().unwrap().public_key_raw(), NOW_MS).unwrap().into();
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap();
+        let certificate = one.issue("north", 7, key.public_key_raw(), NOW_MS).unwrap().into();
         let after = |days| same.joined(&certificate, NOW_MS + days * DAY_MS);
         let joined = |is_renewal_due| Some(Joined { name: "north".into(), invited_ms: 7, is_renewal_due });
 

@@ -4,7 +4,7 @@ use super::Token;
 use crate::wire::{ALPN, CertificateRequest};
 use model::{base64, hex};
 use net::certificate::{PinnedKey, provider};
-use rcgen::KeyPair;
+use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use serde::{Deserialize, Serialize};
 use std::io::ErrorKind;
@@ -134,7 +134,8 @@ impl Identity {
         let pair = match kept {
             Some(pair) => pair,
             None => {
-                let pair = KeyPair::generate().map_err(|error| self.error(error))?;
+                // A core accepts no other kind of key.
+                let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| self.error(error))?;
                 stored.next_key = base64::encode(pair.serialized_der());
                 self.write(&stored)?;
                 pair
