@@ -5,6 +5,7 @@
 
 use super::{LimitViolation, Limits};
 use std::collections::BTreeMap;
+use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory};
 
 /// A label set before rendering, with sorted, unique names and no empty values.
 #[derive(Default)]
@@ -92,12 +93,9 @@ fn quote(out: &mut String, value: &str) {
     let _ = model::labels::quote(value, is_printable, out);
 }
 
-/// Whether a character is a letter, mark, number, punctuation or symbol. The standard library exposes this table only
-/// through `escape_debug`; a letter in front keeps a lone combining mark from being escaped.
+/// Whether a character is a letter, mark, number, punctuation or symbol.
 fn is_printable(c: char) -> bool {
-    let mut pair = String::from('a');
-    pair.push(c);
-    pair.escape_debug().eq(pair.chars())
+    !matches!(c.general_category_group(), GeneralCategoryGroup::Separator | GeneralCategoryGroup::Other)
 }
 
 #[cfg(test)]
