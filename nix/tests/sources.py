@@ -36,7 +36,8 @@ def read_by_builds() -> dict[str, set[str]]:
             paths["programs"] |= {manifest, Path(message["target"]["src_path"])}
             paths["checks" if message["profile"]["test"] else "programs"].update(compiled(message["filenames"][0]))
         elif message["reason"] == "build-script-executed":
-            watched = re.findall(r"rerun-if-changed=(.+)", Path(message["out_dir"]).with_name("output").read_text())
+            printed = (Path(message["out_dir"]).parent / "run/stdout").read_text()
+            watched = re.findall(r"rerun-if-changed=(.+)", printed)
             paths["programs"].update(directories[message["package_id"]] / path for path in watched)
 
     return {purpose: tracked(*within_repository(found)) for purpose, found in paths.items()}
@@ -49,8 +50,8 @@ def within_repository(paths: set[Path]) -> set[str]:
 def compiled(artifact: str) -> list[Path]:
     """Returns the inputs of an artifact, which the compiler lists beside it. A program is a link to that artifact."""
     path = Path(artifact)
-    if path.parent.name != "deps":
-        others = [*path.parent.glob(f"deps/{path.name.replace('-', '_')}-*"), *path.parent.glob("build_script_*")]
+    if path.parent.name != "out":
+        others = path.parent.glob(f"build/*/*/out/{path.name.replace('-', '_')}")
         path = next(other for other in others if other.samefile(path))
 
     rules = path.with_name(path.stem.removeprefix("lib") + ".d").read_text()

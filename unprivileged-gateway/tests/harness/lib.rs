@@ -25,7 +25,8 @@ pub fn binary(name: &str) -> PathBuf {
         Some(dir) => PathBuf::from(dir),
         None => {
             let this = std::env::current_exe().expect("find the test binary");
-            this.ancestors().nth(2).expect("the test binary should be in target/PROFILE/deps").to_owned()
+            let build = this.ancestors().find(|directory| directory.ends_with("build"));
+            build.and_then(Path::parent).expect("the test binary should be below target/PROFILE/build").to_owned()
         }
     };
     let path = dir.join(name);
