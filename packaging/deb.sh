@@ -52,7 +52,9 @@ gzip -9n <"$ROOT/CHANGELOG.md" >"$stage/usr/share/doc/bulkhead/changelog.gz"
 
 # dpkg-shlibdeps must run in a source package.
 touch "$work/debian/control"
-libraries=$(cd "$work" && dpkg-shlibdeps -O "$stage/usr/bin/gateway" "$stage/usr/bin/probe" |
+# Debian's libraries come first, because a compiler from elsewhere may have put its own libgcc_s on the loader's path.
+multiarch=$(dpkg-architecture --query DEB_HOST_MULTIARCH)
+libraries=$(cd "$work" && dpkg-shlibdeps -l"/lib/$multiarch" -O "$stage/usr/bin/gateway" "$stage/usr/bin/probe" |
     sed -n 's/^shlibs:Depends=//p')
 [ -n "$libraries" ] || fail "dpkg-shlibdeps found no library dependencies of $programs/gateway"
 version=$(sed -n '/^\[workspace.package\]/,/^$/s/^version = "\(.*\)"/\1/p' "$ROOT/Cargo.toml")

@@ -20,6 +20,8 @@ add_libraries() {
     chroot "$1" ldd "${@:2}" | grep -o '/[^ ]* (' | tr -d ' (' | sort -u | while read -r library; do
         chroot "$1" cat "$library" | install -D /dev/stdin "$IMAGE_ROOT/$library"
     done
+    # Without its cache, the loader finds only the libraries in its default directories.
+    install -m 0644 "$1/etc/ld.so.cache" "$IMAGE_ROOT/etc/"
 }
 
 # load_image CONFIG NAME...: loads IMAGE_ROOT on every node as an image of one layer, in the format of `docker save`.

@@ -50,6 +50,8 @@ build_programs() {
 # Copies the libraries that programs need to the same paths.
 add_libraries() {
     { ldd "$@" 2>/dev/null || true; } | { grep -oP '\s\K/\S+' || true; } | sort -u | xargs -r cp -L --parents -t "$root"
+    # Without its cache, the loader finds only the libraries in its default directories.
+    cp --parents /etc/ld.so.cache "$root"
 }
 
 # The amd64 guest has this machine's runtimes.
