@@ -52,9 +52,11 @@ class Function:
 
 
 def stable_name(symbol: str) -> str:
-    """Removes a symbol's hash, and replaces the hashes of crates with `*`, because they differ between builds."""
-    symbol = re.sub(r"17h[0-9a-f]{16}E.*|(\.llvm)?\.\d+$", "", symbol)
-    return re.sub(r"Cs[0-9A-Za-z]{8,12}_", "Cs*_", symbol)
+    """Replaces what differs between builds with `*`: the hashes of crates, and the references to earlier parts of the
+    symbol, which move with the lengths of those hashes."""
+    symbol = re.sub(r"(\.llvm)?\.\d+$", "", symbol)
+    symbol = re.sub(r"Cs[0-9A-Za-z]{8,12}_", "Cs*_", symbol)
+    return re.sub(r"B[0-9A-Za-z]{1,2}_", "B*_", symbol)
 
 
 def read_functions(gateway: Path) -> list[Function]:
