@@ -92,3 +92,17 @@ async fn a_signal_without_a_destination_is_not_served() {
         assert_eq!(sent.summary.acked, 0);
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn headers_and_tokens_may_have_text_outside_ascii() {
+    let _guard = shared().await;
+    let sink = sink().await;
+    let setup = Setup::default();
+    let token = setup.scratch.path().join("token");
+    std::fs::write(&token, "pässword\n").expect("write the file");
+    let settings = format!("bearer_file: \"{}\", headers: {{ X-Site: Zürich }}", token.display());
+    let setup = setup.loki("logs", sink.loki, &settings);
+    let _gateway = setup.start();
+
+    Load::new(&setup, Protocol::Grpc, Signal::Logs).records(100).send().await.assert_complete_and_once(&sink);
+}

@@ -193,7 +193,7 @@ impl Reporter {
         let connection = dialer.connect(&[SocketAddr::new(address, port)], &mut |_| {}).await;
         let stream = connection.map_err(|e| e.to_string())?.stream;
 
-        let host = HeaderValue::from_str(&url[Position::BeforeHost..Position::AfterPort]);
+        let host = HeaderValue::from_bytes(url[Position::BeforeHost..Position::AfterPort].as_bytes());
         headers.insert(header::HOST, host.map_err(|e| e.to_string())?);
         headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
         headers.insert(header::UPGRADE, HeaderValue::from_static(http2::PROTOCOL));

@@ -25,7 +25,7 @@ const UNAVAILABLE: u8 = 14;
 const UNAUTHENTICATED: u8 = 16;
 
 fn tenant_header(name: &str) -> Result<(HeaderName, HeaderValue), String> {
-    match HeaderValue::from_str(name) {
+    match HeaderValue::from_bytes(name.as_bytes()) {
         Ok(value) if model::tenant::is_valid(name) => Ok((TENANT, value)),
         _ => Err(format!("the tenant {name:?} is not {}", model::tenant::SYNTAX)),
     }

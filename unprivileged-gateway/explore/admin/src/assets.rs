@@ -37,7 +37,7 @@ fn respond(name: &str, bytes: &[u8], tag: &str, headers: &HeaderMap) -> Response
     };
     let cache = if is_hashed(name) { "private, max-age=31536000, immutable" } else { "no-cache" };
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static(cache));
-    if let Ok(tag) = HeaderValue::from_str(tag) {
+    if let Ok(tag) = HeaderValue::from_bytes(tag.as_bytes()) {
         response.headers_mut().insert(header::ETAG, tag);
     }
     response

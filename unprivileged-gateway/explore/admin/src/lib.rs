@@ -496,7 +496,7 @@ async fn guard(State(app): State<Arc<App>>, request: Request, next: Next) -> Res
 fn redirect_with_cookie(cookie: &str, to: &str) -> Response {
     let mut response = text(StatusCode::SEE_OTHER, "redirecting");
     for (name, value) in [(header::SET_COOKIE, cookie), (header::LOCATION, to)] {
-        if let Ok(value) = HeaderValue::from_str(value) {
+        if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
             response.headers_mut().insert(name, value);
         }
     }

@@ -28,6 +28,7 @@ pub mod labels;
 pub mod metadata_names;
 pub mod metric_names;
 pub mod names;
+pub mod network;
 pub mod otlp;
 pub mod passthrough_hasher;
 pub mod pattern;

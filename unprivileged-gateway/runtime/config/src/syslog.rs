@@ -150,7 +150,7 @@ impl SyslogReceiver {
     pub fn balancers(&self) -> impl Iterator<Item = Option<IpNet>> {
         self.proxy_protocol_from
             .iter()
-            .map(|text| text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from)).ok())
+            .map(|text| model::network::parse(text).or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from)))
     }
 
     /// Returns the zone of times that name none, or `None` if `time_zone` is unknown.

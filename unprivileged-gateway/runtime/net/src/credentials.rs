@@ -35,7 +35,8 @@ impl Credentials {
     pub async fn read(&self) -> Result<Authorization, NoReply> {
         let mut headers = http::HeaderMap::new();
         let mut add = |name: &str, value: &str| {
-            let header = http::HeaderName::try_from(name).ok().zip(http::HeaderValue::from_str(value).ok());
+            let header =
+                http::HeaderName::try_from(name).ok().zip(http::HeaderValue::from_bytes(value.as_bytes()).ok());
             let (name, value) = header.ok_or_else(|| NoReply::not_sent(format!("the header {name} is not valid")))?;
             headers.append(name, value);
             Ok::<_, NoReply>(())

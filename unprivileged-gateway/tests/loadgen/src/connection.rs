@@ -178,7 +178,7 @@ fn request(target: &Target, body: Bytes) -> Request<Full<Bytes>> {
     } else {
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/x-protobuf"));
         encoding.map(|e| headers.insert(header::CONTENT_ENCODING, e));
-        if let Ok(host) = HeaderValue::from_str(&target.address.to_string()) {
+        if let Ok(host) = HeaderValue::from_bytes(target.address.to_string().as_bytes()) {
             headers.insert(header::HOST, host);
         }
         *request.uri_mut() = http::Uri::from_static(path);

@@ -137,7 +137,7 @@ impl Client {
         let impossible = |e: &dyn std::fmt::Display| ClientError::Impossible(format!("{path}: {e}"));
         *request.method_mut() = method;
         *request.uri_mut() = path.parse().map_err(|e| impossible(&e))?;
-        let host = HeaderValue::from_str(&self.address.to_string()).map_err(|e| impossible(&e))?;
+        let host = HeaderValue::from_bytes(self.address.to_string().as_bytes()).map_err(|e| impossible(&e))?;
         request.headers_mut().insert(header::HOST, host);
         if let Some(authorization) = &self.authorization {
             request.headers_mut().insert(header::AUTHORIZATION, authorization.clone());
@@ -222,7 +222,7 @@ fn authorization(config: &Config) -> Result<Option<HeaderValue>, ClientError> {
         Auth::Bearer(source) => bearer(source.read().map_err(|e| ClientError::Impossible(e.to_string()))?),
         Auth::Basic(basic) => basic.header().map_err(|e| ClientError::Impossible(e.to_string()))?,
     };
-    let mut value = HeaderValue::from_str(text.expose())
+    let mut value = HeaderValue::from_bytes(text.expose().as_bytes())
         .map_err(|_| ClientError::Impossible("the credential in http.auth is not a valid HTTP header value".into()))?;
     value.set_sensitive(true);
     Ok(Some(value))

@@ -6,7 +6,6 @@ use crate::schema::{self, Form, Schema};
 use crate::validate::walk_part;
 use crate::yaml_tree::{Node, Value};
 use crate::{PARAMETER_LABEL_PREFIX, Relabel, RelabelAction};
-use ipnet::IpNet;
 use model::pattern::{Budget, Search};
 use process::Template;
 use std::net::IpAddr;
@@ -121,7 +120,7 @@ fn exempts_nothing(entry: &str) -> bool {
         _ => entry,
     };
     let host = host.trim_matches(['[', ']']);
-    if host == "*" || host.parse::<IpNet>().is_ok() || host.parse::<IpAddr>().is_ok() {
+    if host == "*" || model::network::parse(host).is_some() || host.parse::<IpAddr>().is_ok() {
         return false;
     }
     let domain = host.trim_start_matches("*.");

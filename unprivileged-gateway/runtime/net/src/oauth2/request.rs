@@ -59,7 +59,8 @@ impl TokenRequest {
 
     /// `value` must be visible ASCII.
     pub(super) fn header(mut self, name: &'static str, value: &str) -> TokenRequest {
-        self.headers.extend(HeaderValue::from_str(value).ok().map(|value| (HeaderName::from_static(name), value)));
+        self.headers
+            .extend(HeaderValue::from_bytes(value.as_bytes()).ok().map(|value| (HeaderName::from_static(name), value)));
         self
     }
 }

@@ -23,10 +23,10 @@ impl Exemptions {
                 _ => (entry, None),
             };
             let host = host.trim_matches(['[', ']']);
-            let hosts = match host.parse().or_else(|_| host.parse::<IpAddr>().map(IpNet::from)) {
-                Ok(network) => Hosts::Network(network),
-                Err(_) if host == "*" => Hosts::All,
-                Err(_) => Hosts::Domain(host.trim_start_matches("*.").trim_matches('.').to_ascii_lowercase()),
+            let hosts = match model::network::parse(host).or_else(|| host.parse::<IpAddr>().ok().map(IpNet::from)) {
+                Some(network) => Hosts::Network(network),
+                None if host == "*" => Hosts::All,
+                None => Hosts::Domain(host.trim_start_matches("*.").trim_matches('.').to_ascii_lowercase()),
             };
             Some((hosts, port))
         });

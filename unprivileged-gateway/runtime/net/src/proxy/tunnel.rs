@@ -26,7 +26,7 @@ impl Proxy {
         address.parse::<http::uri::Authority>().map_err(|_| Error::other("the address is not HOST:PORT"))?;
         let mut headers = http::HeaderMap::new();
         for (name, value) in &self.settings.connect_headers {
-            let header = HeaderName::try_from(name).ok().zip(HeaderValue::from_str(value.expose()).ok());
+            let header = HeaderName::try_from(name).ok().zip(HeaderValue::from_bytes(value.expose().as_bytes()).ok());
             let (name, value) = header.ok_or_else(|| Error::other(format!("the header {name:?} is not valid")))?;
             headers.append(name, value);
         }

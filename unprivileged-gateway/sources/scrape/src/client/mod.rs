@@ -394,7 +394,7 @@ fn seconds(timeout: Duration) -> String {
 }
 
 fn secret_header(text: &str) -> Result<HeaderValue, FetchError> {
-    let mut value = HeaderValue::from_str(text).map_err(|_| {
+    let mut value = HeaderValue::from_bytes(text.as_bytes()).map_err(|_| {
         FetchError::new(
             FailureReason::Credential,
             "the credential contains characters that are invalid in an HTTP header",

@@ -386,12 +386,13 @@ pub(super) fn grpc(code: u16, text: &str, retry_after_s: Option<u64>) -> SinkRes
     let mut response = Response::new(Full::default().boxed_unsync());
     let headers = response.headers_mut();
     headers.insert("grpc-status", HeaderValue::from(code));
-    if let Ok(text) = HeaderValue::from_str(text.trim()) {
+    if let Ok(text) = HeaderValue::from_bytes(text.trim().as_bytes()) {
         headers.insert("grpc-message", text);
     }
     if let Some(seconds) = retry_after_s {
         // gRPC servers omit the padding.
-        let details = HeaderValue::from_str(wire::base64_encode(&retry_info(code, seconds)).trim_end_matches('='));
+        let details =
+            HeaderValue::from_bytes(wire::base64_encode(&retry_info(code, seconds)).trim_end_matches('=').as_bytes());
         details.map(|v| headers.insert(HeaderName::from_static("grpc-status-details-bin"), v)).ok();
     }
     headers.insert(http::header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
@@ -417,7 +418,7 @@ pub(super) fn grpc_message(encoding: &str, message: &[u8]) -> SinkResponse {
     let body = Full::new(Bytes::from(body)).with_trailers(async move { Some(Ok(trailers)) });
     let mut response = Response::new(body.boxed_unsync());
     response.headers_mut().insert(http::header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-    if let (Some(_), Ok(encoding)) = (&packed, HeaderValue::from_str(encoding)) {
+    if let (Some(_), Ok(encoding)) = (&packed, HeaderValue::from_bytes(encoding.as_bytes())) {
         response.headers_mut().insert("grpc-encoding", encoding);
     }
     response

@@ -194,7 +194,7 @@ impl TargetServer {
             let mut response = plain(StatusCode::OK, step.body.clone());
             // Parsing a script accepts any number as a status, including invalid ones such as 99.
             *response.status_mut() = StatusCode::from_u16(step.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-            let content_type = step.content_type.as_deref().and_then(|t| HeaderValue::from_str(t).ok());
+            let content_type = step.content_type.as_deref().and_then(|t| HeaderValue::from_bytes(t.as_bytes()).ok());
             set_headers(response.headers_mut(), content_type, step.gzip);
             return response;
         }

@@ -61,7 +61,7 @@ impl HttpProtocol for PushApi {
 
         let url = ingest::url(&self.base_url, &ingested.query, &self.external_labels).map_err(NoReply::not_sent)?;
         let mut headers = HeaderMap::new();
-        if let Ok(content_type) = HeaderValue::from_str(&ingested.content_type) {
+        if let Ok(content_type) = HeaderValue::from_bytes(ingested.content_type.as_bytes()) {
             headers.insert(CONTENT_TYPE, content_type);
         }
         Ok(HttpRequest { url: Some(url.into()), headers, body: ingested.body })

@@ -6,7 +6,6 @@ use crate::{Arena, Fault, Type, Value};
 use base64::Engine;
 use base64::engine::GeneralPurpose;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE, URL_SAFE_NO_PAD};
-use ipnet::IpNet;
 use std::net::IpAddr;
 
 const ONE: &[Parameter] = &[target(ANY)];
@@ -184,8 +183,8 @@ fn decode<'a>(call: &Arguments<'_, 'a>) -> Result<Value<'a>, Fault> {
 fn is_in_cidr<'a>(call: &Arguments<'_, 'a>) -> Result<Value<'a>, Fault> {
     let Ok(address) = call.str(0)?.parse::<IpAddr>() else { return Ok(Value::Bool(false)) };
     for network in call.texts(1)? {
-        let network: IpNet =
-            parsed(network).map_err(|_| Fault::Invalid("a network is not written as ADDRESS/LENGTH"))?;
+        let network = str::from_utf8(network).ok().and_then(model::network::parse);
+        let network = network.ok_or(Fault::Invalid("a network is not written as ADDRESS/LENGTH"))?;
         if network.contains(&address.to_canonical()) {
             return Ok(Value::Bool(true));
         }
