@@ -178,7 +178,18 @@ enum Globs {
 
 impl Globs {
     fn or_missing<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Globs>, D::Error> {
-        Ok(Option::deserialize(deserializer)?.or(Some(Globs::Missing)))
+        // An unquoted `!keep.log` is a tag without a value, which `Option` does not read as `None`.
+        #[derive(Deserialize)]
+        #[serde(untagged, expecting = "expected a pattern or a list of patterns")]
+        enum Written {
+            Globs(Globs),
+            Nothing,
+        }
+
+        match Written::deserialize(deserializer)? {
+            Written::Globs(globs) => Ok(Some(globs)),
+            Written::Nothing => Ok(Some(Globs::Missing)),
+        }
     }
 
     fn list(globs: Option<&Globs>) -> &[String] {
