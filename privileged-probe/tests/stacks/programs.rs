@@ -91,7 +91,9 @@ pub(crate) fn all(dir: &Path) -> Vec<Waiting> {
         command.args(args);
         out.push(Waiting { comm, command });
     };
-    add("node", Path::new("node"), &["-e", "function f(n){return n<2?n:f(n-1)+f(n-2)} for(;;) f(24)"]);
+    // Without a title, Node.js gives its main thread another name.
+    let node = "process.title = 'node'; function f(n){return n<2?n:f(n-1)+f(n-2)} for(;;) f(24)";
+    add("node", Path::new("node"), &["-e", node]);
     let own = dir.join("bhown");
     std::fs::copy("/proc/self/exe", &own).expect("copy the test binary");
     add("bhown", &own, &[BUSY]);
