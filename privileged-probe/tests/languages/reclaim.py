@@ -4,13 +4,20 @@ import ctypes
 import os
 from pathlib import Path
 
+# Some builds of Python lack `os.pidfd_open`.
+PIDFD_OPEN = 434
 PROCESS_MADVISE = 440
 MADV_PAGEOUT = 21
 
 
 def evict_files(pid: int) -> bool:
     """Returns whether the kernel supports this, which it does since 5.10. Pages of other processes stay."""
-    libc, descriptor, is_done = ctypes.CDLL(None), os.pidfd_open(pid), False
+    libc = ctypes.CDLL(None, use_errno=True)
+    descriptor = libc.syscall(PIDFD_OPEN, pid, 0)
+    if descriptor < 0:
+        raise OSError(ctypes.get_errno(), f"cannot open the process {pid}")
+
+    is_done = False
     for line in Path(f"/proc/{pid}/maps").read_text().splitlines():
         if " /" in line:
             start, end = (int(address, 16) for address in line.split()[0].split("-"))
