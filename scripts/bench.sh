@@ -21,7 +21,9 @@ victoria() {
 }
 
 rotel() {
-    [ -d "$tools/rotel" ] || python3 -m pip install -q --no-deps --target "$tools/rotel" rotel==0.0.1a15 >&2
+    # Only the wheel's executable is used, and there is no wheel for Python 3.15.
+    [ -d "$tools/rotel" ] ||
+        python3 -m pip install -q --no-deps --python-version 3.11 --target "$tools/rotel" rotel==0.0.1a15 >&2
     find "$tools/rotel" -type f -name rotel-agent
 }
 

@@ -45,7 +45,7 @@ POD_RECORDS_PER_SECOND = 200
 POD_ATTEMPTS = 3
 SPAN_PODS = 6
 # The status is sampled every second, so its cost depends on the duration and not on the records.
-WITHOUT_STATUS = "--toggle-collect=admin::tick::{{closure}}", "--collect-atstart=yes"
+WITHOUT_STATUS = "--toggle-collect=admin::tick::{closure#0}", "--collect-atstart=yes"
 
 
 def total(profile: Path) -> int:
