@@ -178,18 +178,7 @@ enum Globs {
 
 impl Globs {
     fn or_missing<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Globs>, D::Error> {
-        // An unquoted `!keep.log` is a tag without a value, which `Option` does not read as `None`.
-        #[derive(Deserialize)]
-        #[serde(untagged, expecting = "expected a pattern or a list of patterns")]
-        enum Written {
-            Globs(Globs),
-            Nothing,
-        }
-
-        match Written::deserialize(deserializer)? {
-            Written::Globs(globs) => Ok(Some(globs)),
-            Written::Nothing => Ok(Some(Globs::Missing)),
-        }
+        deserializer.deserialize_any(GlobsOrMissing).map(Some)
     }
 
     fn list(globs: Option<&Globs>) -> &[String] {
@@ -198,6 +187,29 @@ impl Globs {
             Some(Globs::One(glob)) => std::slice::from_ref(glob),
             Some(Globs::Many(globs)) => globs,
         }
+    }
+}
+
+/// An unquoted `!keep.log` is a tag without a value, which neither `Option` nor an untagged enum reads as missing.
+struct GlobsOrMissing;
+
+impl<'de> Visitor<'de> for GlobsOrMissing {
+    type Value = Globs;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("a pattern or a list of patterns")
+    }
+
+    fn visit_unit<E>(self) -> Result<Globs, E> {
+        Ok(Globs::Missing)
+    }
+
+    fn visit_str<E>(self, glob: &str) -> Result<Globs, E> {
+        Ok(Globs::One(glob.to_owned()))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, globs: A) -> Result<Globs, A::Error> {
+        Globs::deserialize(SeqAccessDeserializer::new(globs))
     }
 }
 
