@@ -125,7 +125,7 @@ def programs(directory: Path) -> Iterator[tuple[str, list[Any], Path, str]]:
         ("java", [], None, JAVA),
         ("java", ["-Xint"], None, JAVA),
         # Inlined functions count as their caller.
-        ("node", [], "chain.js", r"_compile;.*\(anonymous\)"),
+        ("node", [], "chain.js", r"executeUserEntryPoint;.*\(anonymous\)"),
         ("node", ["--jitless"], "chain.js", r"\(anonymous\);top;.*\(anonymous\);middle;leaf"),
         ("node", ["-e", REGULAR_EXPRESSION], "chain.js", r";check;test;.*\(regular expression\)"),
         ("php", ["-n"], "chain.php", r"{main} \S+:17\);top \S+:14\);array_map;.*middle \S+:10\);Work::leaf"),
