@@ -57,6 +57,11 @@ fn begins_with(text: &str, prefixes: &[&str]) -> bool {
     prefixes.iter().any(|prefix| text.starts_with(prefix))
 }
 
+/// Rust names a method `<Type>::name` or `<Type as Trait>::name`, and the type tells whose code it is.
+fn has_library_name(function: &str) -> bool {
+    begins_with(function.trim_start_matches('<'), &LIBRARY_NAMES)
+}
+
 fn role(frame: &Frame<'_>) -> Role {
     let file = frame.file.rsplit('/').next().unwrap_or_default();
     match frame.kind {
@@ -67,7 +72,7 @@ fn role(frame: &Frame<'_>) -> Role {
         LocationKind::User => Role::Other,
         LocationKind::Truncated => Role::Marker,
         LocationKind::Java if begins_with(frame.name, &JVM_GLUE) => Role::Interpreter,
-        LocationKind::Java | LocationKind::DotNet if begins_with(frame.name, &LIBRARY_NAMES) => Role::ManagedLibrary,
+        LocationKind::Java | LocationKind::DotNet if has_library_name(frame.name) => Role::ManagedLibrary,
         LocationKind::Java | LocationKind::DotNet => Role::Managed,
         LocationKind::Python | LocationKind::JavaScript | LocationKind::Php | LocationKind::Ruby => {
             let is_library = frame.name == "<module>" || LIBRARY_PATHS.iter().any(|part| frame.file.contains(part));
@@ -131,7 +136,7 @@ pub(super) fn trunk(ProfileResponse { nodes, names, files, .. }: &ProfileRespons
         let file = &files[file as usize];
         let is = |wanted| kind == u64::from(super::tree::number(wanted));
         let is_library = if is(LocationKind::User) || is(LocationKind::Java) || is(LocationKind::DotNet) {
-            begins_with(name, &LIBRARY_NAMES) || file.contains(".so")
+            has_library_name(name) || file.contains(".so")
         } else {
             !is(LocationKind::Kernel) && LIBRARY_PATHS.iter().any(|part| file.contains(part))
         };

@@ -183,4 +183,6 @@ fn the_trunk_has_the_frameworks_and_none_of_the_applications_functions() {
     let java = "java.Thread org.apache.A org.apache.B com.shop.Cart java.a java.b java.c java.d java.e";
     assert_eq!(trunk(&[(7, 1, java)]), "java.Thread org.apache.A org.apache.B java.a java.b java.c");
     assert_eq!(trunk(&[(7, 1, "a b c d e f g h i j k l")]), "a b c");
+    let rust = "std::rt::lang_start <tokio::Runtime>::block_on <hyper::Connection>::poll <shop::Cart>::add a b";
+    assert_eq!(trunk(&[(7, 1, rust)]), "std::rt::lang_start <tokio::Runtime>::block_on <hyper::Connection>::poll");
 }
