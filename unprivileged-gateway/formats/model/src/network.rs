@@ -1,6 +1,7 @@
 //! Parses IP networks as users write them.
 
 use ipnet::IpNet;
+use std::net::IpAddr;
 
 /// Parses `ADDRESS/LENGTH`. Unlike `ipnet`, it accepts leading zeros as in `192.168.001.0/24`, and reads them as
 /// decimal.
@@ -15,6 +16,11 @@ pub fn parse(text: &str) -> Option<IpNet> {
         address.parse()
     };
     IpNet::new(address.ok()?, decimal(length)?).ok()
+}
+
+/// Like [`parse`], but also accepts a single address, as the network that has only this address.
+pub fn parse_or_address(text: &str) -> Option<IpNet> {
+    parse(text).or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from))
 }
 
 fn decimal(digits: &str) -> Option<u8> {

@@ -9,7 +9,7 @@ use logs::time::{self, TimeZone};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 /// A listener for syslog. It detects RFC 5424 and RFC 3164, and both framings of TCP.
@@ -148,9 +148,7 @@ impl SyslogReceiver {
 
     /// Returns each entry of `proxy_protocol_from` as a network, or `None` if it is invalid.
     pub fn balancers(&self) -> impl Iterator<Item = Option<IpNet>> {
-        self.proxy_protocol_from
-            .iter()
-            .map(|text| model::network::parse(text).or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from)))
+        self.proxy_protocol_from.iter().map(|text| model::network::parse_or_address(text))
     }
 
     /// Returns the zone of times that name none, or `None` if `time_zone` is unknown.

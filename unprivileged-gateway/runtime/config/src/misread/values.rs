@@ -8,7 +8,6 @@ use crate::yaml_tree::{Node, Value};
 use crate::{PARAMETER_LABEL_PREFIX, Relabel, RelabelAction};
 use model::pattern::{Budget, Search};
 use process::Template;
-use std::net::IpAddr;
 
 /// Checks the merged tree.
 pub(crate) fn check_values(tree: &Node) -> Vec<Finding> {
@@ -120,7 +119,7 @@ fn exempts_nothing(entry: &str) -> bool {
         _ => entry,
     };
     let host = host.trim_matches(['[', ']']);
-    if host == "*" || model::network::parse(host).is_some() || host.parse::<IpAddr>().is_ok() {
+    if host == "*" || model::network::parse_or_address(host).is_some() {
         return false;
     }
     let domain = host.trim_start_matches("*.");

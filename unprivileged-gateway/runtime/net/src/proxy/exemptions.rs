@@ -23,7 +23,7 @@ impl Exemptions {
                 _ => (entry, None),
             };
             let host = host.trim_matches(['[', ']']);
-            let hosts = match model::network::parse(host).or_else(|| host.parse::<IpAddr>().ok().map(IpNet::from)) {
+            let hosts = match model::network::parse_or_address(host) {
                 Some(network) => Hosts::Network(network),
                 None if host == "*" => Hosts::All,
                 None => Hosts::Domain(host.trim_start_matches("*.").trim_matches('.').to_ascii_lowercase()),
@@ -62,5 +62,6 @@ mod tests {
         }
         assert!(list.contain("db", 5432) && list.contain("::1", 9100));
         assert!(Exemptions::parse("*").contain("10.0.0.1", 80) && !Exemptions::parse("").contain("a", 80));
+        assert!(Exemptions::parse("192.168.010.0/24").contain("192.168.10.7", 80));
     }
 }
