@@ -1,10 +1,12 @@
 //! Tests that records reach the backend exactly once, for each listener, encoding and compression.
 
 use crate::shared;
-use e2e::eventually;
 use e2e::gateway::Setup;
 use e2e::load::{Load, sink};
+use e2e::{eventually, stand_in};
 use loadgen::{Compression, Protocol, Signal};
+use std::net::SocketAddr;
+use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 const COMPRESSIONS: [Compression; 3] = [Compression::None, Compression::Gzip, Compression::Zstd];
@@ -93,16 +95,32 @@ async fn a_signal_without_a_destination_is_not_served() {
     }
 }
 
+/// Starts a server that reports the value of each of these headers for every request.
+fn header_recorder<const N: usize>(names: [&'static str; N]) -> (SocketAddr, Receiver<[String; N]>) {
+    let (sender, receiver) = channel();
+    let address = stand_in::start(move |request| {
+        let _ = sender.send(names.map(|name| request.header(name).unwrap_or("missing").to_owned()));
+        (204, "")
+    });
+    (address, receiver)
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn headers_and_tokens_may_have_text_outside_ascii() {
     let _guard = shared().await;
-    let sink = sink().await;
+    let (loki, pushes) = header_recorder(["authorization", "x-site"]);
+    let (fleet, reports) = header_recorder(["authorization"]);
     let setup = Setup::default();
     let token = setup.scratch.path().join("token");
     std::fs::write(&token, "pässword\n").expect("write the file");
-    let settings = format!("bearer_file: \"{}\", headers: {{ X-Site: Zürich }}", token.display());
-    let setup = setup.loki("logs", sink.loki, &settings);
+    let bearer_file = format!("bearer_file: \"{}\"", token.display());
+    let extra = format!("fleet: {{ url: 'http://{fleet}', {bearer_file} }}\n");
+    let settings = format!("{bearer_file}, headers: {{ X-Site: Zürich }}");
+    let setup = Setup { extra, ..setup }.loki("logs", Some(loki), &settings);
     let _gateway = setup.start();
+    Load::new(&setup, Protocol::Grpc, Signal::Logs).records(100).send().await;
 
-    Load::new(&setup, Protocol::Grpc, Signal::Logs).records(100).send().await.assert_complete_and_once(&sink);
+    let timeout = Duration::from_secs(40);
+    assert_eq!(eventually("a push arrives", timeout, || pushes.try_recv().ok()), ["Bearer pässword", "Zürich"]);
+    assert_eq!(eventually("a report arrives", timeout, || reports.try_recv().ok()), ["Bearer pässword"]);
 }

@@ -130,7 +130,8 @@ impl Reporter {
         let mut headers = HeaderMap::new();
         if let Some(token) = token.transpose().map_err(|e| e.to_string())? {
             let invalid = |_| "fleet.bearer_file contains characters that are invalid in an HTTP header".to_owned();
-            headers.insert(header::AUTHORIZATION, format!("Bearer {}", token.expose()).parse().map_err(invalid)?);
+            let value = HeaderValue::from_bytes(format!("Bearer {}", token.expose()).as_bytes()).map_err(invalid)?;
+            headers.insert(header::AUTHORIZATION, value);
         }
         let report = self.telemetry.fleet().own().ok_or("this node has no status yet")?;
         Ok((headers, serde_json::to_vec(&report).map_err(|e| e.to_string())?.into()))

@@ -179,7 +179,7 @@ fn header(checker: &mut Checker<'_>, path: &str, name: &str, value: &SecretSourc
         checker.error(&at, message, "remove one of them");
     } else if let SecretSource::Inline(secret) = value {
         if HeaderValue::from_bytes(secret.expose().as_bytes()).is_err() {
-            checker.error(&at, format!("`{at}` is not a valid header value"), "use visible ASCII characters");
+            checker.error(&at, format!("`{at}` is not a valid header value"), "remove its control characters");
         } else if secret_like(name) || lower == "cookie" {
             checker.inline_secret(&at, &format!("{name}: {{ file: PATH }}"));
         }

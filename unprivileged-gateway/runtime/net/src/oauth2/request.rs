@@ -57,7 +57,7 @@ impl TokenRequest {
         request.header("content-type", "application/x-www-form-urlencoded")
     }
 
-    /// `value` must be visible ASCII.
+    /// `value` must have no control characters.
     pub(super) fn header(mut self, name: &'static str, value: &str) -> TokenRequest {
         self.headers
             .extend(HeaderValue::from_bytes(value.as_bytes()).ok().map(|value| (HeaderName::from_static(name), value)));
