@@ -57,9 +57,25 @@ fn begins_with(text: &str, prefixes: &[&str]) -> bool {
     prefixes.iter().any(|prefix| text.starts_with(prefix))
 }
 
-/// Rust names a method `<Type>::name` or `<Type as Trait>::name`, and the type tells whose code it is.
+/// Rust names a method `<Type>::name` or `<Type as Trait>::name`. It is the application's if its type or its trait is.
 fn has_library_name(function: &str) -> bool {
-    begins_with(function.trim_start_matches('<'), &LIBRARY_NAMES)
+    let Some(method) = function.strip_prefix('<') else { return begins_with(function, &LIBRARY_NAMES) };
+    let type_name = method.trim_start_matches('&').trim_start_matches("mut ").trim_start_matches("dyn ");
+    begins_with(type_name, &LIBRARY_NAMES) && from_trait(method).is_none_or(|name| begins_with(name, &LIBRARY_NAMES))
+}
+
+/// Returns the end of `Type as Trait>::name` from the trait on. Type arguments may contain ` as ` too.
+fn from_trait(method: &str) -> Option<&str> {
+    let mut depth = 0_usize;
+    for (at, character) in method.char_indices() {
+        match character {
+            '<' => depth += 1,
+            '>' => depth = depth.checked_sub(1)?,
+            ' ' if depth == 0 && method[at..].starts_with(" as ") => return method[at..].strip_prefix(" as "),
+            _ => {}
+        }
+    }
+    None
 }
 
 fn role(frame: &Frame<'_>) -> Role {
@@ -156,4 +172,23 @@ pub(super) fn trunk(ProfileResponse { nodes, names, files, .. }: &ProfileRespons
     }
     trunk.sort_unstable();
     trunk
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rust_method_belongs_to_a_library_if_its_type_and_its_trait_do() {
+        let table = [
+            ("<tokio::Runtime>::block_on::<<shop::Cart as shop::Checkout>::total::{closure#0}>", true),
+            ("<&mut tokio::time::Sleep as core::future::Future>::poll", true),
+            ("<core::pin::Pin<<shop::Cart as shop::Checkout>::Output> as core::future::Future>::poll", true),
+            ("<alloc::vec::Vec<shop::Item> as shop::Checkout>::total", false),
+            ("<shop::Cart as core::fmt::Display>::fmt", false),
+        ];
+        for (function, expected) in table {
+            assert_eq!(has_library_name(function), expected, "{function}");
+        }
+    }
 }
