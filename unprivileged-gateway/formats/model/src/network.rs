@@ -18,7 +18,7 @@ pub fn parse(text: &str) -> Option<IpNet> {
     IpNet::new(address.ok()?, decimal(length)?).ok()
 }
 
-/// Like [`parse`], but also accepts a single address, as the network that has only this address.
+/// Like [`parse`], but also accepts a single address without leading zeros, as the network that has only this address.
 pub fn parse_or_address(text: &str) -> Option<IpNet> {
     parse(text).or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from))
 }
