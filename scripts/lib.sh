@@ -75,31 +75,16 @@ unpacked() {
 
 ARM64=aarch64-unknown-linux-gnu
 
-# Prints the path of Debian's rustc, which is unpacked with its standard libraries for this machine and for arm64. A
-# standard library works only with the build of rustc that compiled it, so it cannot be added to the installed one.
-debian_rustc() {
-    local library llvm rustc
-    library=$(apt-cache depends libstd-rust-web-dev | grep -om1 'libstd-rust-web-[0-9][0-9.]*') &&
-        llvm=$(apt-cache depends "$library" | grep -om1 'libllvm[0-9]*') &&
-        rustc=$(unpacked rustc-web usr/bin/rustc "$library"{,:arm64} libstd-rust-web-dev{,:arm64}) || return 1
-    dpkg -s "$llvm" >/dev/null 2>&1 || need libLLVM.so "$llvm" "Debian's rustc" >&2 || true
-    printf '#!/bin/sh\nLD_LIBRARY_PATH="%s" exec "%s" --sysroot "%s" "$@"\n' \
-        "${rustc%/bin/*}/lib/$(uname -m)-linux-gnu" "$rustc" "${rustc%/bin/*}" >"$rustc-unpacked"
-    chmod +x "$rustc-unpacked" && "$rustc-unpacked" --version >&2 && echo "$rustc-unpacked"
-}
-
-# Lets cargo build with `--target $ARM64`. RUSTC is set if the installed Rust cannot be given that target.
+# Lets cargo build with `--target $ARM64`.
 need_arm64_tools() {
+    [ -d "$("${RUSTC:-rustc}" --print target-libdir --target $ARM64)" ] || rustup target add $ARM64 ||
+        fail "Rust's standard library for arm64 is missing: rustup target add $ARM64"
     need aarch64-linux-gnu-gcc crossbuild-essential-arm64 "linking for arm64" ||
         fail "no linker for arm64: apt-get install crossbuild-essential-arm64"
     if [ ! -e /usr/lib/aarch64-linux-gnu/libssl.so ]; then
         dpkg --add-architecture arm64 ||
             fail "OpenSSL for arm64 is missing: dpkg --add-architecture arm64; apt-get install libssl-dev:arm64"
         APT_UPDATED='' need aarch64/libssl.so libssl-dev:arm64 "TLS on arm64" || true
-    fi
-    if [ ! -d "$("${RUSTC:-rustc}" --print target-libdir --target $ARM64)" ] && ! rustup target add $ARM64; then
-        RUSTC=$(debian_rustc) || fail "Rust's standard library for arm64 is missing: rustup target add $ARM64"
-        export RUSTC
     fi
     export PKG_CONFIG_ALLOW_CROSS=1 PKG_CONFIG_PATH_aarch64_unknown_linux_gnu=/usr/lib/aarch64-linux-gnu/pkgconfig
     export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc
