@@ -4,9 +4,9 @@
 //! in the compiler's order they cause most of it to be mapped. The copies of a generic function differ only in their
 //! hashes, which change between builds, so its unused copies are placed with the used ones.
 //!
-//! Each line of `used-functions.txt` is the beginning of some symbols. Empty lines separate its groups, within which
-//! the functions keep the compiler's order. A function that is renamed or not listed stays in `.text`, which costs only
-//! memory. Limitation: a linker that rejects the script, as gold does, places all functions as usual.
+//! Each line of `used-functions.txt` is the beginning of some symbols, and the functions are placed in the order of the
+//! lines. A function that is renamed or not listed stays in `.text`, which costs only memory. Limitation: a linker that
+//! rejects the script, as gold does, places all functions as usual.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ const LIST: &str = "used-functions.txt";
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed={LIST}");
-    // Matching the names takes some seconds, which the profiles for tests are spared. A profile-guided build has an
+    // Matching the names takes about a minute, which the profiles for tests are spared. A profile-guided build has an
     // order of its own.
     if env::var("PROFILE")? != "release" || env::var("CARGO_ENCODED_RUSTFLAGS")?.contains("-Cprofile-") {
         return Ok(());
@@ -37,13 +37,14 @@ fn main() -> Result<(), Box<dyn Error>> {
 }
 
 /// Each function is in a section of its own, which has its symbol in its name.
+///
+/// Each pattern needs a statement of its own. GNU ld, which Nix and arm64 use, tries a statement once for each of its
+/// patterns that begins like the section's name, and thousands of patterns begin alike.
 fn linker_script(list: &str) -> String {
     let mut script = String::from("SECTIONS {\n.text.used : {\n");
-    for group in list.split("\n\n") {
-        let prefixes = group.lines().filter(|line| !line.starts_with('#'));
-        let patterns: String = prefixes.map(|prefix| format!(".text.{prefix}*\n")).collect();
-        if !patterns.is_empty() {
-            script += &format!("*(\n{patterns})\n");
+    for prefix in list.lines() {
+        if !prefix.is_empty() && !prefix.starts_with('#') {
+            script += &format!("*(.text.{prefix}*)\n");
         }
     }
     // These are the functions with `#[cold]`. Many of them run now and then, such as those that grow a collection.
