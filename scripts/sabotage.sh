@@ -33,7 +33,7 @@ for patch in "${patches[@]}"; do
     if ! (cd "$copy" && cargo test -q -p "$crate" --test it --no-run) > "$base/$name.build" 2>&1; then
         echo "BROKEN  $name: does not compile, see $base/$name.build"; continue
     fi
-    if (cd "$copy" && timeout 300 cargo test -q -p "$crate" --test it "$test" -- --include-ignored) \
+    if (cd "$copy" && timeout 1200 cargo test -q -p "$crate" --test it "$test" -- --include-ignored) \
         > "$base/$name.log" 2>&1; then
         echo "MISSED  $name: $test still passes"; continue
     fi
