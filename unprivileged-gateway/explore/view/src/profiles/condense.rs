@@ -57,10 +57,11 @@ fn begins_with(text: &str, prefixes: &[&str]) -> bool {
     prefixes.iter().any(|prefix| text.starts_with(prefix))
 }
 
-/// Rust names a method `<Type>::name` or `<Type as Trait>::name`. It is the application's if its type or its trait is.
+/// Judges a name by its beginning. Rust's `<Type>::name` and `<Type as Trait>::name` are the application's if the type
+/// or the trait is.
 fn has_library_name(function: &str) -> bool {
     let Some(method) = function.strip_prefix('<') else { return begins_with(function, &LIBRARY_NAMES) };
-    let type_name = method.trim_start_matches('&').trim_start_matches("mut ").trim_start_matches("dyn ");
+    let type_name = method.trim_start_matches(['<', '&']).trim_start_matches("mut ").trim_start_matches("dyn ");
     begins_with(type_name, &LIBRARY_NAMES) && from_trait(method).is_none_or(|name| begins_with(name, &LIBRARY_NAMES))
 }
 
@@ -70,7 +71,7 @@ fn from_trait(method: &str) -> Option<&str> {
     for (at, character) in method.char_indices() {
         match character {
             '<' => depth += 1,
-            '>' => depth = depth.checked_sub(1)?,
+            '>' if !method[..at].ends_with('-') => depth = depth.checked_sub(1)?,
             ' ' if depth == 0 && method[at..].starts_with(" as ") => return method[at..].strip_prefix(" as "),
             _ => {}
         }
@@ -88,7 +89,7 @@ fn role(frame: &Frame<'_>) -> Role {
         LocationKind::User => Role::Other,
         LocationKind::Truncated => Role::Marker,
         LocationKind::Java if begins_with(frame.name, &JVM_GLUE) => Role::Interpreter,
-        LocationKind::Java | LocationKind::DotNet if has_library_name(frame.name) => Role::ManagedLibrary,
+        LocationKind::Java | LocationKind::DotNet if begins_with(frame.name, &LIBRARY_NAMES) => Role::ManagedLibrary,
         LocationKind::Java | LocationKind::DotNet => Role::Managed,
         LocationKind::Python | LocationKind::JavaScript | LocationKind::Php | LocationKind::Ruby => {
             let is_library = frame.name == "<module>" || LIBRARY_PATHS.iter().any(|part| frame.file.contains(part));
@@ -185,6 +186,8 @@ mod tests {
             ("<&mut tokio::time::Sleep as core::future::Future>::poll", true),
             ("<core::pin::Pin<<shop::Cart as shop::Checkout>::Output> as core::future::Future>::poll", true),
             ("<alloc::vec::Vec<shop::Item> as shop::Checkout>::total", false),
+            ("<alloc::vec::Vec<fn() -> u8> as shop::Checkout>::total", false),
+            ("<<std::thread::Builder>::spawn::{closure#1} as core::ops::function::FnOnce<()>>::call_once", true),
             ("<shop::Cart as core::fmt::Display>::fmt", false),
         ];
         for (function, expected) in table {
