@@ -36,7 +36,7 @@ pub enum BindError {
     Taken { key: String, address: SocketAddr, holder: Holder },
     #[error(
         "cannot listen on {address} ({key}): ports below 1024 are privileged; use a higher port, or give the gateway \
-         CAP_NET_BIND_SERVICE"
+         CAP_NET_BIND_SERVICE, which under systemd also needs PrivateUsers=false"
     )]
     Privileged { key: String, address: SocketAddr },
     /// Binding failed for another reason, such as a non-local address.
