@@ -4,6 +4,7 @@ import { execFileSync, spawn } from 'node:child_process';
 import { writeFile } from 'node:fs/promises';
 import { after, before, test } from 'node:test';
 import { FAILED, LARGE, gateway, line, skip, startIncident, until } from './incident.mjs';
+import { sendProfile } from './otlp.mjs';
 
 let incident;
 if (skip) console.log(`SKIP commands against the real gateway: ${skip}`);
@@ -70,6 +71,14 @@ test('a search that only excludes lists requests, and not every other span', { s
 test('a misspelt service and a missing flag of the probe are named', { skip }, async () => {
   assert.match((await incident.run('logs', '--service=paymnet')).err, /no service named `paymnet`.*`payment`/);
   assert.match((await incident.run('profile', '--off-cpu')).err, /--off-cpu-ms/);
+});
+
+test('long type arguments do not hide the name of a method', { skip }, async () => {
+  const method = `<Server<${'net::Stream, '.repeat(9)}net::Body>>::flush`;
+  await sendProfile(incident, { 'service.name': 'rust' }, Date.now() - 15_000, 10_000, [[100, [method]]]);
+  const table = async () => (await incident.run('profile', '--service=rust')).out;
+  await until('the profile is stored', table);
+  assert.match(await table(), / <Server<…>>::flush /);
 });
 
 test('help works as a command, and reload reports a rejected file', { skip }, async () => {

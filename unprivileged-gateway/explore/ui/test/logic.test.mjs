@@ -23,6 +23,7 @@ const modules = [
   'config/paths',
   'chart/axis',
   'profiles/tree',
+  'profiles/names',
   'probe/caps',
   'typed_range',
   'logs/message',
@@ -559,4 +560,18 @@ test('the fields about the source code come last, and are closed', () => {
   const fields = ['code_file_path', 'code.line.number', 'code'].map((name) => ({ name, records: 9, distinct: 2 }));
   const listed = it.arranged(fields).map(([{ name }, isOpen]) => `${name} ${isOpen}`);
   assert.deepEqual(listed, ['code true', 'code_file_path false', 'code.line.number false']);
+});
+
+test('a long name of a function loses its type arguments, and then its middle', () => {
+  for (const [name, expected] of [
+    ['<h1::Conn<Io<Tcp>, Bytes> as Future>::poll', '<h1::Conn<…> as Future>::poll'],
+    ['<Vec<fn() -> Größe> as shop::Checkout<u8>>::total', '<Vec<…> as shop::Checkout<…>>::total'],
+    ['std::ostream<char>::operator<<', 'std::ostream<…>::operator<<'],
+    ['outer.<locals>.inner', 'outer.<locals>.inner'],
+  ])
+    assert.equal(it.withoutTypeArguments(name), expected);
+  assert.equal(it.shortened('Vec<Größe>::push', 16), 'Vec<Größe>::push');
+  assert.equal(it.shortened('Vec<Größe>::push', 15), 'Vec<…>::push');
+  assert.equal(it.shortened('org.example.web.Handler.invoke', 21), 'org.exa…andler.invoke');
+  assert.deepEqual(it.pathOf('http::serve::<a::B>::{closure#1}'), ['http', 'serve<…>::{closure#1}']);
 });

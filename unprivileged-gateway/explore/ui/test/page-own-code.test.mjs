@@ -50,6 +50,15 @@ test('the trunk is one frame until it is searched or clicked', () =>
     await until('the trunk is open', async () => Number(await graph.getAttribute('data-drawn')) > 10);
   }));
 
+test('long type arguments do not hide the name of a method', () =>
+  on('well', 'profiles?service=orders', {}, async (page, api) => {
+    const withArguments = (name) => name && `<Server>::${name}::<${'net::Stream, '.repeat(9)}net::Body>`;
+    await change(page, api, 'profile', (json) => ({ ...deep(json), names: deep(json).names.map(withArguments) }));
+    await page.getByRole('button', { name: '<Server>::hot<…>', exact: true }).waitFor();
+    await page.locator(id('flamegraph')).hover({ position: { x: 300, y: 30 } });
+    await page.locator('.tip').getByText('40 frames from layer1<…>').waitFor();
+  }));
+
 test('a closed directory is named on Probe', () =>
   on('well', 'probe', {}, async (page, api) => {
     await change(page, api, 'probe', (probe) => ({ ...probe, status: { ...probe.status, closed_paths: [CLOSED] } }));

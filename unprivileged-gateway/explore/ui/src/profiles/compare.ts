@@ -2,6 +2,7 @@
 import { h } from '../dom/element';
 import * as format from '../dom/format';
 import { table, type Column } from '../dom/table';
+import { LISTED_LETTERS, shortened } from './names';
 import { functions, type Tree } from './tree';
 
 const ROWS_MAX = 50;
@@ -33,7 +34,7 @@ const points = (n: number) =>
   h('span', { class: n > 0.01 ? 'risk' : n < -0.01 ? 'ok' : 'dim' }, `${n > 0 ? '+' : ''}${(100 * n).toFixed(1)}`);
 
 const COLUMNS: Column<Change>[] = [
-  ['Function', (c) => h('bdi.mono', c.name), 'lead'],
+  ['Function', (c) => h('bdi.mono', { title: c.name }, shortened(c.name, LISTED_LETTERS)), 'lead'],
   ['Self, baseline', (c) => format.percent(c.self[0]), 'r'],
   ['Self, selected', (c) => format.percent(c.self[1]), 'r'],
   ['Self change, % points', (c) => points(growth(c.self)), 'r'],

@@ -11,6 +11,7 @@ import { keyValues, announce } from '../dom/parts';
 import { hideTip, showTip } from '../dom/tip';
 import type { PageLifecycle } from '../page_lifecycle';
 import { alpha, themeChanged, token } from '../theme';
+import { pathOf, shortened } from './names';
 import { KERNEL, KINDS, PYTHON, TRUNCATED, labelAt, matching, nameAt, pathTo, type Tree } from './tree';
 
 export const ROW_PX = 20;
@@ -262,7 +263,7 @@ export class Flame {
     const origin =
       node === 0 ? 'all stacks' : kind === TRUNCATED ? 'truncated: the callers are unknown' : (KINDS[kind] ?? '');
     return keyValues([
-      ['frame', h('bdi.mono', name.length > TIP_NAME_MAX ? name.slice(0, TIP_NAME_MAX) + '…' : name)],
+      ['frame', h('bdi.mono', shortened(name, TIP_NAME_MAX))],
       ['origin', tree.merged?.has(node) ? 'common callers; click to show them' : origin],
       ...(file ? [['file', h('bdi.mono', file.slice(-TIP_NAME_MAX))] as const] : []),
       ['total', share(tree.total[node] ?? 0)],
@@ -360,8 +361,8 @@ function fitted(g: CanvasRenderingContext2D, name: string, availableWidth: numbe
   const letters = Math.ceil(availableWidth / NARROWEST_LETTER_PX);
   if (name.length <= letters && g.measureText(name).width <= availableWidth) return name;
   let rest = name;
-  for (let at = rest.indexOf('::'); at >= 0 && at < rest.length - 2; at = rest.indexOf('::')) {
-    rest = rest.slice(at + 2);
+  for (const path = pathOf(name); path.length > 0; path.shift()) {
+    rest = path.join('::');
     if (rest.length <= letters && g.measureText(rest).width <= availableWidth) return rest;
   }
   let [low, high] = [0, Math.min(rest.length, letters)];

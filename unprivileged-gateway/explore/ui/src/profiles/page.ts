@@ -24,6 +24,7 @@ import { Sources } from '../search/sources';
 import { SearchStatus, heldSince, shadeOf, type Progress } from '../search/status';
 import { Flame } from './flame';
 import { WAITS_MS, profilesInMemory, searchProfiles, type ProfileQueries, type Profiles } from './found';
+import { shortened } from './names';
 import { notices } from './notices';
 import { ProcessList, type Picked } from './processes';
 import { legend, ranked, callersAndCallees, topTable, type Order } from './tables';
@@ -500,7 +501,7 @@ class ProfilesPage {
     const crumb = (node: number): Child => {
       if (node < 0) return h('span.dim', `${path.length - CRUMBS_SHOWN - 1} more`);
       const name = nameAt(tree, node);
-      const label = h('bdi', name.length > CRUMB_LETTERS ? '…' + name.slice(-CRUMB_LETTERS) : name);
+      const label = h('bdi', shortened(name, CRUMB_LETTERS));
       return node === last
         ? h('span', { 'aria-current': 'true' }, label)
         : h('button.linklike', { onclick: () => this.#flame.zoomTo(node) }, label);

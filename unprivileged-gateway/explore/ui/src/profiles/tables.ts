@@ -1,6 +1,7 @@
 // The flame graph's data as tables: the top functions, or the callers and callees of one function.
 import { h, type Child } from '../dom/element';
 import * as format from '../dom/format';
+import { LISTED_LETTERS, shortened } from './names';
 import { KINDS, TRUNCATED, around, functions, matching, nameAt, type Fn, type Tree } from './tree';
 
 const ROWS_MAX = 60;
@@ -38,7 +39,7 @@ export function topTable(
       h(
         'td.clip.mono',
         { title: fn.file ? `${fn.name}\n${fn.file}` : fn.name },
-        h('button.open', { onclick: () => choose(fn.key) }, h('bdi', fn.name)),
+        h('button.open', { onclick: () => choose(fn.key) }, h('bdi', shortened(fn.name, LISTED_LETTERS))),
       ),
       h('td.dim', swatch(fn.kind), h('span.hide-s', { 'aria-hidden': 'true' }, KINDS[fn.kind])),
       h('td.r', format.percent(fn.self / totalSamples, 2)),
@@ -88,7 +89,7 @@ export function callersAndCallees(tree: Tree, fn: Fn, choose: (key: number) => v
     const rows: [Child, number, number][] = kids.map((kid) => {
       const key = (near.name[kid] ?? 0) * KINDS.length + (near.kind[kid] ?? 0);
       return [
-        h('button.open', { onclick: () => choose(key) }, h('bdi', nameAt(near, kid))),
+        h('button.open', { onclick: () => choose(key) }, h('bdi', shortened(nameAt(near, kid), LISTED_LETTERS))),
         near.kind[kid] ?? 0,
         near.total[kid] ?? 0,
       ];

@@ -4,6 +4,7 @@
 // laid out once, and drawing stops at the first child that is too narrow. Horizontal order does not reflect time.
 import type { ProfileResponse } from '../api/types';
 import { shown } from '../dom/format';
+import { pathOf } from './names';
 
 export const USER = 0;
 export const KERNEL = 1;
@@ -87,7 +88,7 @@ export function nameAt(tree: Tree, node: number): string {
 export function labelAt(tree: Tree, node: number): string {
   const more = tree.merged?.get(node);
   // Without the path, a label that is shortened keeps its count.
-  return more ? `${more + 1} frames from ${nameAt(tree, node).split('::').pop()}` : nameAt(tree, node);
+  return more ? `${more + 1} frames from ${pathOf(nameAt(tree, node)).pop()}` : nameAt(tree, node);
 }
 
 /**

@@ -7,6 +7,7 @@ mod context;
 mod counts;
 pub(super) mod effect;
 mod figures;
+mod function_names;
 mod logs;
 mod metrics;
 mod pages;

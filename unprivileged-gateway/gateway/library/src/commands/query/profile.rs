@@ -1,5 +1,6 @@
 //! `gateway profile`: prints or saves a profile from the stored samples.
 
+use super::function_names::shortened;
 use super::pages::{Warnings, has_no_search};
 use super::{Failure, TIMEOUT, WAIT, duration, parameter, parameters, time, unknown_service};
 use crate::cli::query::{ProfileFormat, ProfileOrder, ProfileQuery};
@@ -214,8 +215,10 @@ fn functions(tree: &ProfileResponse, query: &ProfileQuery) -> io::Result<Vec<u8>
     });
     let share = |count| percent(count, tree);
     let time = |count| duration(count as f64 * tree.period_ns as f64);
-    let text =
-        |texts: &[String], at: u64| printable(texts.get(at as usize).map_or("-", String::as_str), TEXT_CHARACTERS);
+    let text = |texts: &[String], at: u64| {
+        let whole = texts.get(at as usize).map_or("-", String::as_str);
+        printable(&shortened(whole, TEXT_CHARACTERS), TEXT_CHARACTERS)
+    };
     let row = |&((name, file), Sum { own, total, .. }): &((u64, u64), Sum)| {
         vec![share(own), share(total), time(total), text(&tree.names, name), text(&tree.files, file)]
     };
