@@ -1,5 +1,5 @@
-// Shortens the names of functions. They often differ only at their ends, and the type arguments of Rust and C++ can have
-// hundreds of characters. `gateway profile` follows the same rules in `function_names.rs`.
+// Shortens the names of functions. They often differ only at their ends, and the type arguments of Rust and C++ can
+// have hundreds of characters. `gateway profile` follows the same rules in `function_names.rs`.
 
 /** The length of a name in a table. */
 export const LISTED_LETTERS = 80;
