@@ -574,4 +574,6 @@ test('a long name of a function loses its type arguments, and then its middle', 
   assert.equal(it.shortened('Vec<Größe>::push', 15), 'Vec<…>::push');
   assert.equal(it.shortened('org.example.web.Handler.invoke', 21), 'org.exa…andler.invoke');
   assert.deepEqual(it.pathOf('http::serve::<a::B>::{closure#1}'), ['http', 'serve<…>::{closure#1}']);
+  assert.deepEqual(it.pathOf('<h1::Conn<Io> as tower::Service<Request>>::call'), ['h1', 'Conn<…>', 'call']);
+  assert.deepEqual(it.pathOf('<module>'), ['<module>']);
 });

@@ -3,6 +3,8 @@
 
 /** The length of a name in a table. */
 export const LISTED_LETTERS = 80;
+/** Bounds the time that a flame graph needs to fit a name into its frame. */
+const PATH_PARTS_MAX = 16;
 
 /** Returns at most `max` letters. A longer name loses its type arguments, and then its middle. */
 export function shortened(name: string, max: number): string {
@@ -37,7 +39,13 @@ export function withoutTypeArguments(name: string): string {
   return plain + name.slice(copied);
 }
 
-/** Splits a path of Rust or C++ at `::`, without its type arguments. A closure stays with its function. */
+/**
+ * Returns the last parts of a path of Rust or C++, such as `a`, `B<…>` and `e` for `<a::B<C> as D>::e`. The trait is
+ * omitted, because the type says more. A closure stays with its function.
+ */
 export function pathOf(name: string): string[] {
-  return withoutTypeArguments(name).split(/::(?!\{|$)/);
+  let plain = withoutTypeArguments(name);
+  const typeEnd = plain.search(/(?<!<…)>::/);
+  if (/^<[^<]/.test(plain) && typeEnd > 0) plain = plain.slice(1, typeEnd).split(' as ')[0] + plain.slice(typeEnd + 1);
+  return plain.split(/::(?!\{|$)/).slice(-PATH_PARTS_MAX);
 }
