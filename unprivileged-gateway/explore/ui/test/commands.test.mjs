@@ -78,7 +78,7 @@ test('long type arguments do not hide the name of a method', { skip }, async () 
   await sendProfile(incident, { 'service.name': 'rust' }, Date.now() - 15_000, 10_000, [[100, [method]]]);
   const table = async () => (await incident.run('profile', '--service=rust')).out;
   await until('the profile is stored', table);
-  assert.match(await table(), / <Server<…>>::flush /);
+  assert.match(await table(), / <Server<Stream, .*…>>::flush /);
 });
 
 test('help works as a command, and reload reports a rejected file', { skip }, async () => {

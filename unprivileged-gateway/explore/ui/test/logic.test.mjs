@@ -562,17 +562,19 @@ test('the fields about the source code come last, and are closed', () => {
   assert.deepEqual(listed, ['code true', 'code_file_path false', 'code.line.number false']);
 });
 
-test('a long name of a function loses its type arguments, and then its middle', () => {
-  for (const [name, expected] of [
-    ['<h1::Conn<Io<Tcp>, Bytes> as Future>::poll', '<h1::Conn<…> as Future>::poll'],
-    ['<Vec<fn() -> Größe> as shop::Checkout<u8>>::total', '<Vec<…> as shop::Checkout<…>>::total'],
-    ['std::ostream<char>::operator<<', 'std::ostream<…>::operator<<'],
-    ['outer.<locals>.inner', 'outer.<locals>.inner'],
+test('a long name keeps the function and what fits of its arguments', () => {
+  for (const [name, max, expected] of [
+    ['ptr::drop::<vec::Vec<shop::Größe>>', 34, 'ptr::drop::<vec::Vec<shop::Größe>>'],
+    ['ptr::drop::<vec::Vec<shop::Größe>>', 33, 'ptr::drop::<Vec<Größe>>'],
+    ['ptr::drop::<vec::Vec<shop::Größe>>', 20, 'ptr::drop::<Vec<Gr…>'],
+    ['ptr::drop::<http::serve::{closure#0}>', 36, 'ptr::drop::<serve::{closure#0}>'],
+    ['<Vec<fn() -> u8> as Checkout<Cash>>::total', 30, '<Vec<…> as Checkout<…>>::total'],
+    ['Shop::order<Cash>(shop::Cart const&, int) const', 29, 'Shop::order<Cash>(Car…) const'],
+    ['std::ostream<char, traits>::operator<<', 27, 'std::ostream<…>::operator<<'],
+    ['Shop.Api.Cart::<Add>b__0', 21, 'Shop.Ap…rt::<Add>b__0'],
+    ['org.example.web.Handler.invoke', 21, 'org.exa…andler.invoke'],
   ])
-    assert.equal(it.withoutTypeArguments(name), expected);
-  assert.equal(it.shortened('Vec<Größe>::push', 16), 'Vec<Größe>::push');
-  assert.equal(it.shortened('Vec<Größe>::push', 15), 'Vec<…>::push');
-  assert.equal(it.shortened('org.example.web.Handler.invoke', 21), 'org.exa…andler.invoke');
+    assert.equal(it.shortened(name, max), expected);
   assert.deepEqual(it.pathOf('http::serve::<a::B>::{closure#1}'), ['http', 'serve<…>::{closure#1}']);
   assert.deepEqual(it.pathOf('<h1::Conn<Io> as tower::Service<Request>>::call'), ['h1', 'Conn<…>', 'call']);
   assert.deepEqual(it.pathOf('<module>'), ['<module>']);

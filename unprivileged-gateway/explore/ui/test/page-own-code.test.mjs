@@ -54,7 +54,7 @@ test('long type arguments do not hide the name of a method', () =>
   on('well', 'profiles?service=orders', {}, async (page, api) => {
     const withArguments = (name) => name && `<Server>::${name}::<${'net::Stream, '.repeat(9)}net::Body>`;
     await change(page, api, 'profile', (json) => ({ ...deep(json), names: deep(json).names.map(withArguments) }));
-    await page.getByRole('button', { name: '<Server>::hot<…>', exact: true }).waitFor();
+    await page.getByRole('button', { name: /^<Server>::hot::<Stream, .*…>$/ }).waitFor();
     await page.locator(id('flamegraph')).hover({ position: { x: 300, y: 30 } });
     await page.locator('.tip').getByText('40 frames from layer1<…>').waitFor();
   }));
