@@ -19,7 +19,7 @@ The collector pods read the nodes' logs and processes, which requires the Pod Se
     kubectl label namespace telemetry pod-security.kubernetes.io/enforce=privileged --overwrite
 If a node cannot be profiled, its probe logs the reason:
     kubectl -n telemetry logs -l app.kubernetes.io/instance=bulkhead,app.kubernetes.io/component=collector -c probe --prefix --tail=-1
-Ubuntu nodes deliver no profiles until you set collector.perfEventParanoid=2.
+Debian and Ubuntu nodes deliver no profiles until you set collector.perfEventParanoid=2.
 
 No destination is configured in `send`. Received data is shown in the web UI for a few minutes, but is not forwarded.
 
