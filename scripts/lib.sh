@@ -225,9 +225,10 @@ need_dotnet() {
     need_conda dotnet dotnet
 }
 
-# Exports the paths of systemd-journal-remote, with which tests write journals, and of its library.
+# Installs journalctl, and exports the paths of systemd-journal-remote, which writes test journals, and of its library.
 need_journal_remote() {
     local program library
+    need journalctl systemd "reading a journal" || return 1
     program=$(unpacked systemd-journal-remote lib/systemd/systemd-journal-remote ||
         unpacked systemd-journal-remote usr/lib/systemd/systemd-journal-remote) || return 1
     export BULKHEAD_JOURNAL_REMOTE=$program

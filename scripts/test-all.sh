@@ -79,7 +79,7 @@ differential() {
 connections() {
     provide_or_skip BULKHEAD_PROMETHEUS_3 prometheus_3 prometheus
     provide_or_skip BULKHEAD_OTELCOL_CONNECTIONS_BIN otelcol otelcol-connections
-    need journalctl systemd "reading a journal" && need_journal_remote || return 1
+    need_journal_remote || return 1
     cd unprivileged-gateway/tests/real && python3 -B -m connections \
         "$BULKHEAD_BIN_DIR/gateway" "$BULKHEAD_OTELCOL_CONNECTIONS_BIN" "$BULKHEAD_PROMETHEUS_3"
 }

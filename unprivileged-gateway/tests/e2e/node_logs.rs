@@ -169,8 +169,10 @@ async fn containers_that_only_root_can_read_arrive_with_their_labels_and_without
     });
 }
 
-/// Writes a journal with these units, priorities and messages. Returns `None` if systemd's program is missing.
+/// Writes a journal with these units, priorities and messages. Returns `None` if the program that writes it
+/// is missing, or `journalctl`, with which the gateway reads it.
 pub(crate) fn write_journal(dir: &Path, entries: &[(&str, u8, &str)]) -> Option<()> {
+    Command::new("journalctl").arg("--version").output().ok()?;
     let entry = |(unit, priority, message): &(&str, u8, &str)| {
         format!(
             "__REALTIME_TIMESTAMP={}\n__MONOTONIC_TIMESTAMP=1\n_BOOT_ID={}\nMESSAGE={message}\nPRIORITY={priority}\n\
@@ -197,7 +199,7 @@ async fn each_journal_source_has_its_own_filter_labels_and_parser() {
     if write_journal(&dir, &entries).is_none() {
         return skip(
             "journal sources",
-            "systemd-journal-remote is missing; install it, or set BULKHEAD_JOURNAL_REMOTE",
+            "systemd-journal-remote or journalctl is missing; install them, or set BULKHEAD_JOURNAL_REMOTE",
         );
     }
     setup.extra = format!(
