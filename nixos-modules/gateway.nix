@@ -232,8 +232,7 @@ in
             default = "127.0.0.1:12345";
             example = "127.0.0.1:8080";
             description = ''
-              The listen address for the web UI, the API, health checks and metrics. An address that is not loopback
-              needs `http.auth`.
+              The listen address for the web UI, the API, health checks and metrics.
             '';
           };
           receive.otlp.grpc = mkOption {

@@ -89,6 +89,8 @@ fn alloy_command_line(setup: &Setup, file: &Path) -> Vec<String> {
         "--server.http.ui-path-prefix=/".to_owned(),
         "--disable-reporting".to_owned(),
         "--stability.level=generally-available".to_owned(),
+        // The harness reads the status without a token.
+        "--set=http.auth=none".to_owned(),
     ];
     words.to_vec()
 }
@@ -116,6 +118,35 @@ async fn alloys_gateway_is_converted_and_passes_logs_traces_and_series() {
     }
     let log = fs::read_to_string(setup.stderr_path()).expect("read the process log");
     assert!(log.contains("`--storage.path` is an Alloy flag") && log.contains("write `--storage DIR`"), "{log}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_converted_gateway_on_alloys_address_requires_the_generated_token() {
+    let _guard = shared().await;
+    let sink = sink().await;
+    let setup = Setup::default();
+    let alloy = deployed("gateway.alloy", &sink)
+        .replace("0.0.0.0:4317", &setup.grpc.to_string())
+        .replace("0.0.0.0:4318", &setup.otlp_http.to_string())
+        .replace("histograms.demo.svc:8080", &setup.http.to_string());
+    let line = [
+        path_str(&binary("gateway")).to_owned(),
+        "run".to_owned(),
+        path_str(&convert(setup.scratch.path(), &alloy, 0)).to_owned(),
+        format!("--storage.path={}", setup.storage.display()),
+        format!("--server.http.listen-addr=0.0.0.0:{}", setup.http.port()),
+        "--set=kubernetes.api=off".to_owned(),
+    ];
+    let mut gateway = setup.spawn(&line);
+    gateway.wait_ready(READY_MAX);
+
+    let status = |path: &str, headers: &[(&str, &str)]| {
+        e2e::http::request(setup.http, "GET", path, headers, &[]).expect("send the HTTP request").status
+    };
+    let token = fs::read_to_string(setup.storage.join("token")).expect("read the token");
+    assert_eq!(status("/api/v1/status", &[]), 401);
+    assert_eq!(status("/api/v1/status", &[("authorization", &format!("Bearer {}", token.trim()))]), 200);
+    assert_eq!(status("/metrics", &[]), 200);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -53,9 +53,6 @@ pub(crate) fn complete(conversion: &mut Conversion) {
     let is_in_chart = conversion.is_in_chart();
     add_required_sections(&mut conversion.graph, is_in_chart);
     list_pod_attributes(conversion, is_in_chart);
-    if !conversion.is_from_kubernetes && !is_in_chart {
-        open_web_ui(&mut conversion.graph);
-    }
     commands::write(conversion);
 }
 
@@ -142,18 +139,5 @@ fn list_pod_attributes(conversion: &mut Conversion, is_in_chart: bool) {
     for signal in Signal::OF_OTLP {
         let names = graph.pod_attributes.get(&signal).into_iter().flatten();
         lists.put(signal.word(), Yaml::List(names.copied().map(Yaml::text).collect()));
-    }
-}
-
-/// The old programs ask for no credential. In Kubernetes the port is reachable from other pods, so it keeps its token.
-fn open_web_ui(graph: &mut Graph) {
-    if graph.http.as_ref().is_none_or(|http| http.keys.entries().all(|(key, _)| key == "hosts"))
-        && !document(graph).is_empty()
-    {
-        let http = graph.http.get_or_insert_default();
-        http.keys.put("auth", Yaml::word("none"));
-        http.note(
-            "any client that reaches the port can use the web UI; set `auth: { bearer_file: PATH }` to require a token",
-        );
     }
 }

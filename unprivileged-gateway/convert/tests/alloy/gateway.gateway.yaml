@@ -1,9 +1,5 @@
 # Converted from gateway.alloy
 
-# any client that reaches the port can use the web UI; set `auth: { bearer_file: PATH }` to require a token
-http:
-  auth: none
-
 # otelcol.processor.k8sattributes.default
 kubernetes:
   attributes:

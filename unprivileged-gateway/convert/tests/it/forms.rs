@@ -39,10 +39,7 @@ fn detected(text: &str) -> Converted {
 #[track_caller]
 fn assert_same(wrapped: &str, plain: &str) {
     let done = detected(wrapped);
-    // In a pod, the web UI is not opened to everyone.
-    let open = "# any client that reaches the port can use the web UI; set `auth: { bearer_file: PATH }` to require a \
-        token\nhttp:\n  auth: none\n\n";
-    assert_eq!((done.yaml, done.losses), (detected(plain).yaml.replace(open, ""), Vec::new()), "{wrapped}");
+    assert_eq!((done.yaml, done.losses), (detected(plain).yaml, Vec::new()), "{wrapped}");
 }
 
 #[test]

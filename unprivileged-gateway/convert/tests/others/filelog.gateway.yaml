@@ -1,9 +1,5 @@
 # Converted from filelog.yml
 
-# any client that reaches the port can use the web UI; set `auth: { bearer_file: PATH }` to require a token
-http:
-  auth: none
-
 # the privileged process that reads the log files and samples the stacks of this node
 probe: {}
 

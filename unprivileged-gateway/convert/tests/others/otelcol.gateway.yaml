@@ -5,10 +5,6 @@ storage:
   retain:
     traces: 15m
 
-# any client that reaches the port can use the web UI; set `auth: { bearer_file: PATH }` to require a token
-http:
-  auth: none
-
 receive:
   # receivers.otlp
   otlp:

@@ -1,4 +1,4 @@
-//! The token that protects the web UI on loopback. It is kept in the storage directory, readable only by its owner.
+//! The token that protects the web UI by default. It is kept in the storage directory, readable only by its owner.
 //!
 //! If the file is deleted, the next start creates a new token.
 

@@ -346,7 +346,7 @@ pub struct Fleet {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Http {
-    /// The address to listen on. An address other than loopback requires `auth`.
+    /// The address to listen on.
     #[serde(with = "unit::address")]
     #[schemars(with = "AddressText")]
     pub listen: SocketAddr,
@@ -356,8 +356,8 @@ pub struct Http {
     /// Serve HTTPS with this certificate. If not set, plain HTTP is served.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<ServerTls>,
-    /// Authentication for the web UI and the API. If not set, the listener must be on loopback, and the web UI requires
-    /// the token that is printed at startup.
+    /// Authentication for the web UI and the API. If not set, they require the token that the gateway generates in the
+    /// file `token` of `storage.path`.
     #[serde(skip_serializing_if = "Auth::is_unset")]
     pub auth: Auth,
     /// A file with a second token, which allows only reading: the web UI, searches, and every other GET request.

@@ -28,7 +28,7 @@ pub struct ServerTls {
 /// The authentication of a listener.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Auth {
-    /// `auth` is not set, which is allowed only on loopback. The web UI then requires the printed token.
+    /// `auth` is not set. The web UI then requires its generated token, and any other listener must be on loopback.
     #[default]
     Unset,
     /// `auth: none` admits any client that reaches the port.

@@ -220,14 +220,19 @@ fn access(config: &Config, checker: &mut Checker<'_>) {
     }
 }
 
-/// A listener that is not on loopback must have an explicit `auth`.
+/// A listener that is not on loopback must have an explicit `auth`, except for the web UI, which has its own token.
 fn listener_auth(checker: &mut Checker<'_>, listener: &Listener<'_>) {
     let Some(Access { section, auth, tls, allow_cleartext, has_headers }) = listener.access.clone() else { return };
     let path = &*listener.key;
     let address = listener.address;
     let off_loopback = listener.is_reachable();
+    let has_credentials = match auth {
+        Auth::Unset => section == "http",
+        Auth::Bearer(_) | Auth::Basic(_) | Auth::TenantTokens(_) => true,
+        Auth::Open | Auth::Mtls => false,
+    };
     match auth {
-        Auth::Unset if off_loopback && !checker.is_tainted(&format!("{section}.auth")) => {
+        Auth::Unset if off_loopback && !has_credentials && !checker.is_tainted(&format!("{section}.auth")) => {
             let message =
                 format!("`{path}` is {address}, which is reachable from other hosts, but `{section}` has no `auth`");
             let safe = if has_headers { "{ bearer_file: PATH }" } else { "mtls" };
@@ -237,9 +242,7 @@ fn listener_auth(checker: &mut Checker<'_>, listener: &Listener<'_>) {
             );
             checker.error(path, message, help);
         }
-        Auth::Bearer(_) | Auth::Basic(_) | Auth::TenantTokens(_)
-            if off_loopback && tls.is_none() && !allow_cleartext =>
-        {
+        _ if has_credentials && off_loopback && tls.is_none() && !allow_cleartext => {
             let message = format!("credentials for `{path}` are sent over the network unencrypted");
             checker.warning(
                 path,
