@@ -143,8 +143,9 @@ gateway:
     # Helm finds a ServiceMonitor that covers them.
     # @schema { type: [ string, boolean ], enum: [ auto, true, false ] }
     enabled: auto
-    # -- Verify the kubelets' certificates against the cluster's CA. In many clusters they are self-signed.
-    verifyCertificate: false
+    # -- Verify the kubelets' certificates against the cluster's CA, as is possible on AKS. Where they are
+    # self-signed, set it to false. Any server at a node's address then gets the pod's token.
+    verifyCertificate: true
   cluster:
     # -- Distribute scrape targets among the gateway pods, and hand over the backlog of a gateway pod that leaves.
     # `auto` enables this if a cluster key is available.

@@ -139,7 +139,7 @@ labels are kube-prometheus-stack's, so that its dashboards work. The user's keys
 {{- range $name, $path := dict "kubelet" "/metrics" "cadvisor" "/metrics/cadvisor" -}}
 {{- $job := dict "role" "node" "scheme" "https" "path" $path "honor_labels" true -}}
 {{- $_ := set $job "auth" (dict "bearer_file" (printf "%s/token" $account)) -}}
-{{- $_ := set $job "tls" (ternary (dict "ca_file" (printf "%s/ca.crt" $account)) (dict "insecure" true) (dig "verifyCertificate" false (first $))) -}}
+{{- $_ := set $job "tls" (ternary (dict "ca_file" (printf "%s/ca.crt" $account)) (dict "insecure" true) (dig "verifyCertificate" true (first $))) -}}
 {{- $_ := set $job "labels" (dict "job" "kubelet" "metrics_path" $path) -}}
 {{- $_ := set $job "selectors" (list (dict "role" "node" "label" "type!=virtual-kubelet")) -}}
 {{- $_ := set $job "relabel" (list (dict "source_labels" (list "__meta_kubernetes_node_name") "target_label" "node")) -}}

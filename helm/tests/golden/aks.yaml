@@ -112,7 +112,7 @@ data:
           - label: type!=virtual-kubelet
             role: node
           tls:
-            insecure: true
+            ca_file: /var/run/secrets/kubernetes.io/serviceaccount/ca.crt
           track_timestamps_staleness: true
         kubelet:
           auth:
@@ -132,7 +132,7 @@ data:
           - label: type!=virtual-kubelet
             role: node
           tls:
-            insecure: true
+            ca_file: /var/run/secrets/kubernetes.io/serviceaccount/ca.crt
       self:
         labels:
           namespace: telemetry
@@ -797,7 +797,7 @@ data:
           - label: type!=virtual-kubelet
             role: node
           tls:
-            insecure: true
+            ca_file: /var/run/secrets/kubernetes.io/serviceaccount/ca.crt
           track_timestamps_staleness: true
         kubelet:
           auth:
@@ -817,7 +817,7 @@ data:
           - label: type!=virtual-kubelet
             role: node
           tls:
-            insecure: true
+            ca_file: /var/run/secrets/kubernetes.io/serviceaccount/ca.crt
       self:
         labels:
           namespace: telemetry
@@ -1105,7 +1105,7 @@ spec:
         helm.sh/chart: bulkhead-0.7.0
         azure.workload.identity/use: "true"
       annotations:
-        checksum/config: 0817027b7d334cce44f44c8610aba14785ef79324cef5ccd95dc14bb10dc5724
+        checksum/config: 8d2e8b13cdeaf3af1f9cc46e146536787645096a6019bc45cab6b0e522bbc284
         bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead

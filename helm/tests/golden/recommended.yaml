@@ -111,7 +111,7 @@ data:
           - label: type!=virtual-kubelet
             role: node
           tls:
-            insecure: true
+            ca_file: /var/run/secrets/kubernetes.io/serviceaccount/ca.crt
           track_timestamps_staleness: true
         kubelet:
           auth:
@@ -131,7 +131,7 @@ data:
           - label: type!=virtual-kubelet
             role: node
           tls:
-            insecure: true
+            ca_file: /var/run/secrets/kubernetes.io/serviceaccount/ca.crt
       self:
         labels:
           namespace: telemetry
@@ -878,7 +878,7 @@ data:
           - label: type!=virtual-kubelet
             role: node
           tls:
-            insecure: true
+            ca_file: /var/run/secrets/kubernetes.io/serviceaccount/ca.crt
           track_timestamps_staleness: true
         kubelet:
           auth:
@@ -898,7 +898,7 @@ data:
           - label: type!=virtual-kubelet
             role: node
           tls:
-            insecure: true
+            ca_file: /var/run/secrets/kubernetes.io/serviceaccount/ca.crt
       self:
         labels:
           namespace: telemetry
@@ -1127,7 +1127,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.7.0
       annotations:
-        checksum/config: 9e8966a56e7b63877c8dc7ddb29ddec59bd653f9a710d10f87b320f2159edb68
+        checksum/config: a1117591a54247f2ee2e0c9474cbd27b8b85b0040ff1e50b7661a8692e84ae06
         bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead

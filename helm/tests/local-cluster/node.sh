@@ -1,6 +1,6 @@
 # A node's file system, with the configuration of its network, containerd, kubelet and kube-proxy.
 # nodeN has the address 10.250.0.1N, and its pods are in 10.244.N.0/24.
-# As on AKS, the logs of system pods have a second hard link, and the kubelet signs its own serving certificate.
+# As on AKS, the logs of system pods have a second hard link, and the cluster's CA signs the kubelet's certificate.
 # shellcheck shell=bash
 
 start_node() {
@@ -21,7 +21,7 @@ node_files() {
     echo "nameserver $HUB" >"$root/etc/resolv.conf"
     openssl rand -hex 16 >"$root/etc/machine-id"
     signed_certificate "$name" "/O=system:nodes/CN=system:node:$name" "DNS:$name,IP:$address"
-    certificate "$name-serving" "/CN=$name" -addext "subjectAltName=DNS:$name"
+    signed_certificate "$name-serving" "/CN=$name" "DNS:$name,IP:$address"
     cp "$PKI/ca.crt" "$PKI/$name-serving".{crt,key} "$root/etc/kubernetes/"
     kubeconfig "$name" >"$root/etc/kubernetes/kubelet.kubeconfig"
     kubeconfig kube-proxy >"$root/etc/kubernetes/proxy.kubeconfig"

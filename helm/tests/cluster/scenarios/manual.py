@@ -74,7 +74,7 @@ def manual(trial: Trial) -> None:
     expect(notes, "the chart's notes have no commands")
     release.wait_for_replicas(2)
     trial.kubectl("rollout", "status", "daemonset/bulkhead-collector", TIMEOUT)
-    release.check_log(expected_warning=".tls.insecure` accepts any certificate")
+    release.check_log()
     release.check_log("collector")
     # These are the situations that some commands are for: an enforced level, a failed check, and other objects.
     trial.kubectl("label", "namespace", "telemetry", "pod-security.kubernetes.io/enforce=restricted")

@@ -170,8 +170,17 @@ def kubelet(trial: Trial) -> None:
         expect(any(wanted.items() <= labels.items() for labels in containers), f"no series of cAdvisor has {wanted}")
 
     wait_until_passes("samples at the backend", check_delivery, SECONDS_TO_SCRAPE)
-    # Many kubelets sign their own certificates, so the chart does not verify them by default, and the gateway says so.
-    release.check_log(expected_warning=".tls.insecure` accepts any certificate")
+    release.check_log()
+
+    # The kubelets' certificates are not valid for this name.
+    tls = "gateway.config.scrape.kubernetes.kubelet.tls"
+    release.upgrade(f"{tls}.ca_file={ACCOUNT}/ca.crt,{tls}.server_name=other.invalid")
+
+    def check_problem() -> None:
+        listed = release.api("bulkhead-0", "/api/v1/problems")["problems"]
+        expect(any(it["kind"] == "target_down" and "certificate" in it["text"] for it in listed), f"it lists {listed}")
+
+    wait_until_passes("the failed verification", check_problem, 2 * SECONDS_TO_SCRAPE)
 
 
 @scenario()

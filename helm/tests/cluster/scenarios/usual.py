@@ -62,7 +62,7 @@ def recommended(trial: Trial) -> None:
 
         wait_until_passes("a search of all nodes", check_search, SECONDS)
         trial.notes.append(f"used: {usage(trial, release)}")
-    release.check_log(expected_warning=".tls.insecure` accepts any certificate")
+    release.check_log()
     release.check_log("collector")
 
 
