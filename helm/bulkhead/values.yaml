@@ -250,7 +250,8 @@ gateway:
     controlPlane: true
     operatorCa:
       # -- With `scrape.servicemonitors`, grant `get` on the Secret with the CA of kube-prometheus-stack's operator.
-      # With `controlPlane`, also grant the token and the CA that the stack's other monitors name since version 90.
+      # With `controlPlane`, also grant the token and the CA that the stack's other monitors name since version 90,
+      # and trust the namespace of a stack that Helm finds.
       enabled: true
       # -- Release names of kube-prometheus-stack, from which the Secrets' names are derived. Helm also detects a
       # stack that is already installed.

@@ -476,6 +476,7 @@ def other_checks(chart):
         ("lookups create the key once", partial(lookup.problems, *installed)),
         ("the notes say if no alert is installed", partial(lookup.wrong_notes_on_alerts, *installed)),
         ("a Service leaves a name to its owner", partial(lookup.wrong_service_names, *installed)),
+        ("the namespace of kube-prometheus-stack is trusted", partial(lookup.wrong_trusted_namespaces, *installed)),
         ("the collector's Service and host ports", partial(wrong_collector_service, chart)),
         ("a collector without profiles has none of their privileges", partial(needless_privileges, chart)),
         ("the collectors that the replicas expect", partial(wrong_expected_collectors, chart)),

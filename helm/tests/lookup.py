@@ -1,16 +1,18 @@
 """A minimal API server for the chart's `lookup` calls. It authorizes every request.
 
 The first rendering finds no Secret and must create one. A later rendering finds it and must not change it. A Service
-gets the name in the values only if no other owner has it.
+gets the name in the values only if no other owner has it. The namespace of kube-prometheus-stack is trusted.
 """
 
 import base64
 import json
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator, Sequence
 
 import helm_python as helm
 import yaml
 from testkit.net import HttpServer, Json, Request, Response
+
+RBAC = "rbac.authorization.k8s.io/v1"
 
 
 def resource_list(group_version: str, **is_namespaced: bool) -> Json:
@@ -21,12 +23,15 @@ def resource_list(group_version: str, **is_namespaced: bool) -> Json:
     return {"kind": "APIResourceList", "groupVersion": group_version, "resources": resources}
 
 
-def render(chart: helm.Chart, release: str, namespace: str, existing: Iterable[Json], values: Json) -> dict[str, str]:
-    """Returns the files that `helm install` renders in a namespace with the `existing` Secrets and Services."""
+def render(chart: helm.Chart, release: str, namespace: str, existing: Sequence[Json], values: Json) -> dict[str, str]:
+    """Returns the files that `helm install` renders beside the `existing` Secrets, Services and ClusterRoleBindings."""
+    bindings = [o for o in existing if o["kind"] == "ClusterRoleBinding"]
     no_statefulsets = {"apiVersion": "apps/v1", "kind": "StatefulSetList", "items": []}
     objects = {
         "/api/v1": resource_list("v1", Namespace=False, Secret=True, Service=True),
         "/apis/apps/v1": resource_list("apps/v1", StatefulSet=True),
+        f"/apis/{RBAC}": resource_list(RBAC, ClusterRoleBinding=False),
+        f"/apis/{RBAC}/clusterrolebindings": {"apiVersion": RBAC, "kind": "ClusterRoleBindingList", "items": bindings},
         "/api/v1/namespaces/kube-system": {
             "apiVersion": "v1",
             "kind": "Namespace",
@@ -58,7 +63,7 @@ def objects_in(files: dict[str, str]) -> list[Json]:
     return [o for path, text in sorted(files.items()) if path.endswith(".yaml") for o in yaml.safe_load_all(text) if o]
 
 
-def install(chart: helm.Chart, release: str, namespace: str, existing: Iterable[Json] = ()) -> list[Json]:
+def install(chart: helm.Chart, release: str, namespace: str, existing: Sequence[Json] = ()) -> list[Json]:
     """Returns the objects that `helm install` renders from the default values."""
     return objects_in(render(chart, release, namespace, existing, {}))
 
@@ -120,3 +125,29 @@ def wrong_service_names(chart: helm.Chart, release: str, namespace: str) -> Iter
             yield f"{case}: the notes are {notes}"
         if not is_available and any(f"alloy.{namespace}" in text for text in files.values()):
             yield f"{case}: the release refers to the other Service"
+
+
+def wrong_trusted_namespaces(chart: helm.Chart, release: str, namespace: str) -> Iterator[str]:
+    """Installs beside a stack in `monitoring`. Each case has the monitors' section, `gateway.rbac` and the result."""
+    existing = [
+        {
+            "apiVersion": RBAC,
+            "kind": "ClusterRoleBinding",
+            "metadata": {"name": app, "labels": {"app": app}},
+            "subjects": [{"kind": "ServiceAccount", "name": app, "namespace": place}, {"kind": "Group", "name": "g"}],
+        }
+        for app, place in {"kube-prometheus-stack-operator": "monitoring", "cart": "shop"}.items()
+    ]
+    cases: list[tuple[Json, Json, list[str]]] = [
+        ({}, {}, ["monitoring"]),
+        ({"trusted_namespaces": ["infra"]}, {}, ["infra", "monitoring"]),
+        ({}, {"controlPlane": False}, []),
+        ({}, {"operatorCa": {"enabled": False}}, []),
+    ]
+    for monitors, rbac, wanted in cases:
+        values = {"gateway": {"rbac": rbac, "config": {"scrape": {"servicemonitors": monitors}}}}
+        objects = objects_in(render(chart, release, namespace, existing, values))
+        data = next(o["data"] for o in objects if o["kind"] == "ConfigMap" and o["metadata"]["name"] == release)
+        trusted = yaml.safe_load(data["10-chart.yaml"])["scrape"]["servicemonitors"].get("trusted_namespaces", [])
+        if trusted != wanted:
+            yield f"with {values}, the trusted namespaces are {trusted}"

@@ -73,6 +73,7 @@ precedence. They are detected with `hasKey`, because the merge functions treat `
 {{- $_ := set $logs.events "lease" (printf "%s-events" (include "bulkhead.fullname" $root)) -}}
 {{- end -}}
 {{- if include "bulkhead.scrapesKubelets" $root }}{{ include "bulkhead.addKubeletJobs" (list $root.Values.gateway.kubelet $config) }}{{ end -}}
+{{- include "bulkhead.trustStacks" $workload -}}
 {{- $size := $root.Values.gateway.storage.size -}}
 {{- if not (hasKey $storage "max") }}{{ $_ := set $storage "max" (printf "%dMiB" (div (mul 9 (include "bulkhead.mebibytes" $size | int64)) 10)) }}{{ end -}}
 {{- if ne $root.Values.gateway.storage.type "claim" }}{{ $_ := set $storage "ephemeral" true }}{{ end -}}

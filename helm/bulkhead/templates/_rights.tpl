@@ -132,6 +132,30 @@ monitor cannot give access to another team's Secret.
 {{- end -}}
 
 {{/*
+Adds the namespaces of kube-prometheus-stack to `trusted_namespaces` in `config`, because its monitors name the pod's
+token before version 90. Any team can imitate a monitor, so the stack is recognised by its ClusterRoleBindings. A
+release without `controlPlane` does not look for them, since its installer may have no right to list them.
+*/}}
+{{- define "bulkhead.trustStacks" -}}
+{{- $rbac := .root.Values.gateway.rbac -}}
+{{- $monitors := (.config.scrape).servicemonitors -}}
+{{- $isWanted := and $rbac.create (dig "controlPlane" true $rbac) (dig "enabled" true ($rbac.operatorCa | default dict)) -}}
+{{- if and $isWanted (kindIs "map" $monitors) (not (hasKey $monitors "files")) -}}
+{{- /* Many templates build the configuration, so the result of the request is kept. */ -}}
+{{- if not (hasKey .root "stackNamespaces") -}}
+{{- $found := list -}}
+{{- range (lookup "rbac.authorization.k8s.io/v1" "ClusterRoleBinding" "" "").items -}}
+{{- if has (dig "metadata" "labels" "app" "" .) (list "kube-prometheus-stack-operator" "kube-prometheus-stack-prometheus") -}}
+{{- range .subjects }}{{ $found = append $found .namespace }}{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- $_ := set .root "stackNamespaces" (compact $found) -}}
+{{- end -}}
+{{- with .root.stackNamespaces }}{{ $_ := set $monitors "trusted_namespaces" (concat ($monitors.trusted_namespaces | default list) . | uniq) }}{{ end -}}
+{{- end -}}
+{{- end -}}
+
+{{/*
 Adds `names` to the dict `scopes`, under each of `namespaces`. The key "" stands for the whole cluster, which is also
 the scope of a namespace that is given as a variable. Also takes `root`.
 */}}

@@ -1,5 +1,6 @@
 """Scraping with the chart's default rights: kube-prometheus-stack's monitors, the kubelet, and Roles alone."""
 
+from copy import copy
 from urllib.parse import urlsplit
 
 from kube import wait_until_passes
@@ -9,6 +10,8 @@ from testkit.net import Json
 from testkit.process import certificate
 from traffic import Backend
 from trial import Trial, scenario
+
+from .problems import wait_for_problem
 
 ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
 TOKEN = {"bearerTokenFile": f"{ACCOUNT}/token"}
@@ -56,6 +59,14 @@ class Stack:
         self.trial.create("Service", name, {"labels": {"jobLabel": name}}, spec=spec)
         self.monitor(name, list(endpoints), 1)
         self.stand_ins += [name] * len(endpoints)
+
+    def cluster_role_binding(self) -> None:
+        """The chart trusts the namespace of this binding's subject. The role does not need to exist."""
+        trial, name = self.trial, f"{self.trial.namespace}-operator"
+        account = f"--serviceaccount={trial.namespace}:{STACK}-operator"
+        trial.kubectl("create", "clusterrolebinding", name, f"--clusterrole={name}", account)
+        trial.cleanup.callback(trial.kubectl, "delete", "clusterrolebinding", name)
+        trial.kubectl("label", "clusterrolebinding", name, "app=kube-prometheus-stack-operator")
 
     def operator(self) -> None:
         """The operator serves HTTPS with a certificate whose CA is in the Secret of its admission webhook."""
@@ -122,7 +133,13 @@ def monitors(trial: Trial) -> None:
     if not trial.cluster.serves("ServiceMonitor"):
         raise Skipped("the cluster does not have the Prometheus operator's definitions")
     trial.create_namespace()
-    stack = Stack(trial)
+    of_stack, of_team = copy(trial), copy(trial)
+    of_stack.create_namespace()
+    of_team.create_namespace()
+    # A team that imitates a monitor of the stack must not be trusted.
+    Stack(of_team).monitor("kubelet", [{"port": "metrics", **TOKEN}], 0)
+    stack = Stack(of_stack)
+    stack.cluster_role_binding()
     stack.operator()
     stack.kubernetes()
     stack.stand_in("kube-state-metrics", {"port": "http", "honorLabels": True})
@@ -142,6 +159,7 @@ def monitors(trial: Trial) -> None:
         expect(wanted <= jobs, f"`up` is missing for {wanted - jobs}")
 
     wait_until_passes("samples at the backend", check_delivery, SECONDS_TO_SCRAPE)
+    wait_for_problem(release, "job_unusable", f"/{of_team.namespace}/")
     release.check_log()
     account = f"--as=system:serviceaccount:{trial.namespace}:bulkhead"
     rights = [

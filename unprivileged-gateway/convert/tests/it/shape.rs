@@ -42,7 +42,7 @@ fn the_deployment_shares_its_destinations_and_has_a_short_report() {
     let checks = checks(&result);
     let position = |words| checks.iter().position(|item| item.contains(words)).expect(words);
     assert!(checks.len() <= 8, "{checks:#?}");
-    assert!(position("PodMonitors") < position("any file") && position("six hours") < position("colon"));
+    assert!(position("all Secrets") < position("PodMonitors") && position("six hours") < position("colon"));
 }
 
 fn pair(of_gateway: &str, of_collector: &str) -> Converted {
@@ -118,11 +118,11 @@ fn the_defaults_of_the_old_program_are_written_or_reported() {
     let plain = monitors("");
     assert!(plain.yaml.contains("proxy: \"off\"") && plain.yaml.contains("timeout: 30s"), "{}", plain.yaml);
     assert_eq!(plain.yaml.matches("native_histograms: false").count(), 2);
-    assert!(plain.report.contains("may name any file") && !plain.report.contains("classic buckets"));
+    assert!(!plain.yaml.contains("files:") && !plain.report.contains("classic buckets"));
 
     let set = monitors("allow_arbitrary_file_access = false\nscrape {\nscrape_native_histograms = true\n}");
     assert!(set.yaml.contains("files: false") && set.losses.is_empty(), "{set:?}");
-    assert!(!set.report.contains("may name any file") && set.report.contains("classic buckets"));
+    assert!(set.report.contains("classic buckets"));
 }
 
 #[test]

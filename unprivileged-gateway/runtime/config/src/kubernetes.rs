@@ -152,10 +152,16 @@ pub struct Monitors {
     /// How UTF-8 metric and label names such as `http.requests` are handled. `utf8` keeps them, and the other values
     /// escape them as Prometheus does.
     pub names: Names,
-    /// Allow objects to refer to files on this machine (`bearerTokenFile`, `caFile`, `certFile`, `keyFile`,
-    /// `fileSDConfigs`). Set it to `false` if their authors must not read those files, because an object can send a
-    /// file's content to any target. `false` in one section applies to all four kinds of object.
-    pub files: bool,
+    /// Whether objects may name files of the gateway (`bearerTokenFile`, `caFile`, `certFile`, `keyFile`,
+    /// `fileSDConfigs`), whose content they can send to any target. If not set, only objects in trusted namespaces may.
+    /// `true` allows it in all namespaces, and `false` in none. A value in one section applies to all four kinds of
+    /// object, and `false` takes precedence.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub files: Option<bool>,
+    /// The namespaces whose objects may name files, besides that of the gateway's own pod. The list of one section
+    /// applies to all four kinds of object.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub trusted_namespaces: Vec<String>,
 }
 
 impl Default for Monitors {
@@ -167,7 +173,8 @@ impl Default for Monitors {
             clustered: true,
             native_histograms: true,
             names: Names::default(),
-            files: true,
+            files: None,
+            trusted_namespaces: Vec::new(),
         }
     }
 }

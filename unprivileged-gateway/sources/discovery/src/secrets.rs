@@ -14,14 +14,19 @@ pub enum SecretLookupError {
     NotReadYet { object: String },
     #[error("monitors may not read the gateway's files (`{section}.files: false`); use a Secret")]
     FilesClosed { section: &'static str },
+    #[error(
+        "objects in the namespace {namespace} may not read the gateway's files; use a Secret, or add the namespace to \
+         `{section}.trusted_namespaces`"
+    )]
+    UntrustedNamespace { namespace: String, section: &'static str },
 }
 
 /// Looks up Secrets and ConfigMaps. It is called in each round, so results come from a cache.
 pub trait Secrets {
     fn secret(&self, namespace: &str, name: &str, key: &str) -> Result<Secret, SecretLookupError>;
     fn config_map(&self, namespace: &str, name: &str, key: &str) -> Result<String, SecretLookupError>;
-    /// Whether a monitor may use this local file. The author of the monitor decides where its content is sent.
-    fn file(&self, path: &str) -> Result<PathBuf, SecretLookupError> {
+    /// Whether a monitor in `namespace` may use this local file. Its author decides where the content is sent.
+    fn file(&self, _namespace: &str, path: &str) -> Result<PathBuf, SecretLookupError> {
         Ok(PathBuf::from(path))
     }
 }

@@ -47,7 +47,7 @@ pub(super) fn convert(alloy: &mut AlloyConversion<'_>, at: usize) {
         conversion.changed(part, "monitors use the role `endpoints`, which skips terminating pods", fix);
     }
     if kind == SourceKind::ServiceMonitors {
-        file_access(conversion, part, &mut out);
+        out.put_if_set("files", conversion.flag(part, "allow_arbitrary_file_access").map(Yaml::word));
     }
     conversion.finish(part, &[("informer_sync_timeout", "is not needed")]);
     if kind == SourceKind::ServiceMonitors && !has_podmonitors {
@@ -56,19 +56,6 @@ pub(super) fn convert(alloy: &mut AlloyConversion<'_>, at: usize) {
     }
     merge_with_earlier(conversion, part, kind, &mut out);
     section(conversion, part, kind, out);
-}
-
-/// Since 1.19, Alloy refuses by default a ServiceMonitor that names a file. Before that, it had no such argument.
-fn file_access(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut Map) {
-    match conversion.flag(part, "allow_arbitrary_file_access") {
-        Some(is_allowed) => out.put("files", Yaml::word(is_allowed)),
-        None => {
-            let what = "a ServiceMonitor may name any file of the gateway, such as its token, which Alloy forbids \
-                since 1.19";
-            let fix = "set `scrape.servicemonitors.files: false` unless a monitor needs `bearerTokenFile` or `caFile`";
-            conversion.costly(Cost::Access, part, what, fix);
-        }
-    }
 }
 
 fn defaults(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut Map) {

@@ -1,7 +1,7 @@
 local_view: {}
 kubernetes: { namespaces: [ "team-*" ] }
 scrape:
-  servicemonitors: { selector: "release: stack" }
+  servicemonitors: { selector: "release: stack", trusted_namespaces: [ "*" ] }
   http:
     inventory: { url: "https://me:hunter2@cmdb.example.org/targets" }
   kubernetes:

@@ -20,12 +20,13 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
             let message = "`kubernetes.kubeconfig` cannot be used unless `kubernetes.api` is `auto`".to_owned();
             checker.error("kubernetes.kubeconfig", message, "remove one of them");
         }
-        namespaces(checker, "kubernetes", &kubernetes.namespaces);
+        namespaces(checker, "kubernetes.namespaces", &kubernetes.namespaces);
     }
     let Some(scrape) = &config.scrape else { return };
     for (path, monitors) in scrape.operator_sections() {
         checker.within(&join(path, "interval"), monitors.interval, INTERVAL_MIN, INTERVAL_MAX);
-        namespaces(checker, path, &monitors.namespaces);
+        namespaces(checker, &join(path, "namespaces"), &monitors.namespaces);
+        namespaces(checker, &join(path, "trusted_namespaces"), &monitors.trusted_namespaces);
         if let Err(why) = LabelSelector::parse(&monitors.selector) {
             checker.error(&join(path, "selector"), format!("`{path}.selector` is invalid: {why}"), LabelSelector::HELP);
         }

@@ -36,10 +36,10 @@ pub(super) fn label_names<'a>(
     }
 }
 
-/// Checks the key `namespaces` below `path`.
+/// Checks the list of namespaces at `path`.
 pub(super) fn namespaces(checker: &mut Checker<'_>, path: &str, names: &[String]) {
     for (at, name) in names.iter().enumerate().filter(|(_, name)| !is_namespace(name)) {
         let help = "use one name per entry, with lower-case letters, digits and `-`; patterns are not supported";
-        checker.error(&format!("{path}.namespaces.{at}"), format!("`{name}` is not a valid namespace name"), help);
+        checker.error(&format!("{path}.{at}"), format!("`{name}` is not a valid namespace name"), help);
     }
 }

@@ -96,7 +96,7 @@ fn docker(docker: &Docker, checker: &mut Checker<'_>) {
 }
 
 fn events(events: &Events, checker: &mut Checker<'_>) {
-    namespaces(checker, "logs.events", &events.namespaces);
+    namespaces(checker, "logs.events.namespaces", &events.namespaces);
     LabelKeys { labels: &events.labels, field_labels: &BTreeMap::new(), relabel: &[] }.check("logs.events", checker);
     if events.labels.contains_key("namespace") {
         let message = "`namespace` cannot be set, because it is always the namespace of the event".to_owned();

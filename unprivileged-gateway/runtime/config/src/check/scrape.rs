@@ -98,7 +98,7 @@ fn has_valid_host_and_port(authority: &http::uri::Authority) -> bool {
 }
 
 pub(super) fn role_objects(checker: &mut Checker<'_>, path: &str, job: &RoleObjects) {
-    namespaces(checker, path, &job.namespaces);
+    namespaces(checker, &join(path, "namespaces"), &job.namespaces);
     for (at, message, help) in job.role.selector_errors(&job.selectors) {
         let selector = format!("{path}.selectors.{at}");
         if !checker.has_tainted_part(&selector) {

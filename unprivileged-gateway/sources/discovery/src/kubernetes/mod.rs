@@ -9,6 +9,7 @@ pub mod status;
 
 mod client;
 mod confirm;
+mod file_access;
 mod identity;
 mod job_publisher;
 mod pod_feed;
@@ -33,6 +34,7 @@ pub use watch::RetryDelays;
 use crate::{JobRegistry, LookupClients, MissingReport, enabled_providers, wire};
 use client::ApiLocation;
 use config::{Role, RoleObjects};
+use file_access::FileAccess;
 use job_publisher::{JobBuilder, JobPublisher};
 use kube::Client;
 use pod_feed::PodFeed;
@@ -136,9 +138,19 @@ pub async fn run(config: &WatchSettings, outputs: WatchOutputs, clients: LookupC
     }
     let namespaces = config.kubernetes.as_ref().map(|kubernetes| kubernetes.namespaces.clone()).unwrap_or_default();
     let (watches, reports) = WatchSet::new(watch(String::new()), namespaces, feed, clients);
-    let closed_by = scrape.operator_sections().find(|(_, section)| !section.files).map(|(path, _)| path);
-    let builder = JobBuilder { providers, watches, secret_cache: SecretCache::new(closed_by) };
+    let file_access = FileAccess::new(scrape, service_account_namespace(config, &client));
+    let builder = JobBuilder { providers, watches, secret_cache: SecretCache::new(file_access) };
     JobPublisher::new(builder, client.clone(), outputs.clone(), delays, earlier).run(reports).await;
+}
+
+/// Returns the namespace of the pod's service account if `client` uses that account. A kubeconfig may lead to another
+/// cluster, in which a namespace of the same name belongs to someone else.
+fn service_account_namespace<'a>(config: &WatchSettings, client: &'a Client) -> Option<&'a str> {
+    let kubernetes = config.kubernetes.as_ref()?;
+    if kubernetes.api() != Ok(config::Api::Auto) || kubernetes.kubeconfig.is_some() {
+        return None;
+    }
+    Some(client.default_namespace())
 }
 
 /// Returns a client as soon as the API's settings can be read, or `None` if the API is absent or disabled.

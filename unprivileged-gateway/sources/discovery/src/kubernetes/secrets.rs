@@ -3,6 +3,7 @@
 //! Only the named keys are kept. They are polled instead of watched, because a watch needs the `list` permission, which
 //! exposes all Secrets, whereas `get` can be granted by name. A rotated key is therefore noticed only at the next poll.
 
+use super::file_access::FileAccess;
 use super::status::ListWatchError;
 use crate::secrets::SecretLookupError;
 use config::Secret;
@@ -49,10 +50,8 @@ struct CachedObject {
 }
 
 /// The cached keys of Secrets and ConfigMaps, and which ones monitors have requested.
-#[derive(Default)]
 pub(super) struct SecretCache {
-    /// The section whose `files: false` forbids monitors to use local files.
-    closed_by: Option<&'static str>,
+    file_access: FileAccess,
     held: BTreeMap<ObjectRef, CachedObject>,
     requested: Mutex<RequestedKeys>,
 }
@@ -66,8 +65,8 @@ struct RequestedKeys {
 }
 
 impl SecretCache {
-    pub(super) fn new(closed_by: Option<&'static str>) -> SecretCache {
-        SecretCache { closed_by, ..SecretCache::default() }
+    pub(super) fn new(file_access: FileAccess) -> SecretCache {
+        SecretCache { file_access, held: BTreeMap::new(), requested: Mutex::default() }
     }
 
     fn key(&self, kind: ObjectKind, namespace: &str, name: &str, key: &str) -> Result<Secret, SecretLookupError> {
@@ -149,11 +148,9 @@ impl crate::secrets::Secrets for SecretCache {
         self.key(ObjectKind::ConfigMap, namespace, name, key).map(|text| text.expose().to_owned())
     }
 
-    fn file(&self, path: &str) -> Result<PathBuf, SecretLookupError> {
-        match self.closed_by {
-            Some(section) => Err(SecretLookupError::FilesClosed { section }),
-            None => Ok(PathBuf::from(path)),
-        }
+    fn file(&self, namespace: &str, path: &str) -> Result<PathBuf, SecretLookupError> {
+        self.file_access.check(namespace)?;
+        Ok(PathBuf::from(path))
     }
 }
 
@@ -198,20 +195,4 @@ async fn read_one(client: Client, object: &ObjectRef) -> Read {
         Some((key, Secret::new(value)))
     };
     Ok(found.data.into_iter().flatten().filter_map(text).collect())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::secrets::Secrets;
-
-    #[test]
-    fn monitors_may_read_local_files_only_if_the_configuration_allows_it() {
-        assert_eq!(SecretCache::new(None).file("/run/token"), Ok(PathBuf::from("/run/token")));
-        assert!(
-            SecretCache::new(Some("scrape.servicemonitors"))
-                .file("/run/token")
-                .is_err_and(|why| why.to_string().contains("scrape.servicemonitors.files"))
-        );
-    }
 }

@@ -83,7 +83,7 @@ impl TargetSource {
         let (source, refresh) = match self {
             TargetSource::Dns { name, refresh } => (ListSource::Dns(name.clone()), refresh),
             TargetSource::Files { paths, refresh } => {
-                let paths = paths.iter().map(|path| inputs.secrets.file(path)).collect::<Result<_, _>>();
+                let paths = paths.iter().map(|path| inputs.secrets.file(namespace, path)).collect::<Result<_, _>>();
                 (ListSource::Files(paths.map_err(|why| format!("`fileSDConfigs`: {why}"))?), refresh)
             }
             TargetSource::Http { url, request, refresh } => {

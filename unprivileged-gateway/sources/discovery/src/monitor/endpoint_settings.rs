@@ -1,8 +1,7 @@
 //! Computes the scrape settings of a monitor's endpoint, such as its interval, limits, protocols and credentials.
 //!
-//! An invalid field is rejected by name, and a timeout above the interval is lowered with a warning. A monitor may name
-//! local files (`bearerTokenFile`, `caFile`), so its author can have them sent to any target, unless [`Secrets::file`]
-//! forbids it.
+//! An invalid field is rejected by name, and a timeout above the interval is lowered with a warning. Every local file
+//! that a monitor names (`bearerTokenFile`, `caFile`) must pass [`Secrets::file`], since it can be sent to any target.
 
 use super::Secrets;
 use super::rules::written;
@@ -212,7 +211,7 @@ impl SecretReader<'_> {
     }
 
     fn file(&self, path: &str, field: &str) -> Result<PathBuf, String> {
-        self.secrets.file(path).map_err(|why| format!("`{field}: {path}`: {why}"))
+        self.secrets.file(self.namespace, path).map_err(|why| format!("`{field}: {path}`: {why}"))
     }
 
     fn either(&self, source: &SecretOrConfigMap, field: &str) -> Result<Option<Secret>, String> {

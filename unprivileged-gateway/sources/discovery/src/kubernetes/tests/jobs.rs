@@ -196,7 +196,7 @@ async fn objects_start_and_stop_the_watches_and_lookups_that_they_need() {
         .api
         .apply(json!({ "apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": { "token": "bGlzdGVk" } }))
         .unwrap();
-    scenario.run(&[], json!({ "scrapeconfigs": {} })).await;
+    scenario.run(&[], json!({ "scrapeconfigs": { "trusted_namespaces": ["shop"] } })).await;
     let job = scenario.targets("scrapeConfig/shop/all", 5).await;
     let addresses: Vec<&str> = job.targets.iter().map(|target| &*target.address).collect();
     assert_eq!(addresses, ["file:1", "listed:80", "127.0.0.1:2", "shop.example.org:80", "a.b.example.org:80"]);
@@ -210,6 +210,36 @@ async fn objects_start_and_stop_the_watches_and_lookups_that_they_need() {
     })
     .await;
     eventually_async("all jobs are removed", TIMEOUT, || scenario.outputs.registry.jobs().is_empty()).await;
+}
+
+#[tokio::test]
+async fn only_objects_of_trusted_namespaces_may_name_files() {
+    let mut scenario = Scenario::new().await;
+    let directory = tempfile::tempdir().unwrap();
+    let lists = directory.path().join("*.json");
+    let endpoint = json!({ "port": "web", "bearerTokenFile": "/token" });
+    let tls = json!({ "certFile": "/cert", "keyFile": "/key" });
+    let targets = json!({ "staticConfig": { "static": ["a"] } });
+    let objects = [
+        ("ServiceMonitor", "serviceMonitor/@/m/0", json!({ "endpoints": [endpoint] })),
+        ("PodMonitor", "podMonitor/@/m/0", json!({ "podMetricsEndpoints": [endpoint] })),
+        ("Probe", "probe/@/m", json!({ "prober": { "url": "p:1" }, "targets": targets, "tlsConfig": tls })),
+        ("ScrapeConfig", "scrapeConfig/@/m", json!({ "fileSDConfigs": [{ "files": [lists] }] })),
+    ];
+    // A client without a service account has the namespace `default`, which must not count as the gateway's own.
+    for namespace in ["infra", "default"] {
+        for (kind, _, spec) in &objects {
+            scenario.put(kind, namespace, "m", spec.clone());
+        }
+    }
+
+    let trusting = json!({ "trusted_namespaces": ["infra"] });
+    scenario.run(&[], json!({ "servicemonitors": {}, "probes": trusting, "scrapeconfigs": {} })).await;
+    for (_, id, _) in objects {
+        let remedy = "use a Secret, or add the namespace to `scrape.servicemonitors.trusted_namespaces`";
+        scenario.problem(&id.replace('@', "default"), remedy).await;
+        scenario.job(&id.replace('@', "infra"), |job| job.problem.is_none()).await;
+    }
 }
 
 #[tokio::test]

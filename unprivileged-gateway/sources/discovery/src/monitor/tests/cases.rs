@@ -218,7 +218,7 @@ impl Secrets for NoFiles {
     fn config_map(&self, _: &str, _: &str, _: &str) -> Result<String, SecretLookupError> {
         Err(SecretLookupError::NotReadYet { object: "the object".to_owned() })
     }
-    fn file(&self, _: &str) -> Result<PathBuf, SecretLookupError> {
+    fn file(&self, _: &str, _: &str) -> Result<PathBuf, SecretLookupError> {
         Err(SecretLookupError::FilesClosed { section: "closed" })
     }
 }
@@ -234,7 +234,7 @@ fn endpoint_that_names_a_forbidden_file_is_rejected_alone() {
         let mut monitors = Monitors::new(Settings::default());
         assert!(
             monitors.jobs(&cluster, &FakeSecrets::default())[ID].problem.is_none(),
-            "files must be allowed by default"
+            "a file that is allowed must cause no problem"
         );
         let mut monitors = Monitors::new(Settings::default());
         let jobs = monitors.jobs(&cluster, &NoFiles);
