@@ -1,5 +1,6 @@
 //! Acknowledgements, the only messages from gateway to probe: 16 bytes that name a stream and its synced sequence
-//! number, that ask the probe to keep the end of a file ([`Ack::keep`]), or that allow a delay ([`Ack::delay`]).
+//! number, that ask the probe to keep the end of a file ([`Ack::keep`]), that allow a delay ([`Ack::delay`]), or that
+//! say whether the logs of pods are wanted ([`Ack::pods`]).
 //!
 //! Invariant: the number never decreases and never exceeds the last one sent. [`AckValidator`] checks this, and an
 //! [`InvalidAck`] closes the connection. Within these bounds the gateway is trusted.
@@ -14,6 +15,8 @@ pub const ACK_BYTES: usize = 16;
 const KEEP_INDEX: u32 = 2;
 /// The index of an [`Ack::delay`].
 const DELAY_INDEX: u32 = 3;
+/// The index of an [`Ack::pods`].
+const PODS_INDEX: u32 = 4;
 /// The offset in an [`Ack::keep`] that lets acknowledgements cover all bytes of the file again.
 pub const KEEP_NOTHING: u64 = u64::MAX;
 /// The maximum number of bytes that a gateway may ask the probe to keep, in all files together.
@@ -22,7 +25,7 @@ pub const KEPT_BYTES_MAX: usize = 16 << 20;
 /// An acknowledgement. It is encoded as index (u32), zero (u32) and seq (u64), all little-endian.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ack {
-    /// The number of a [`StreamId`], 2 in an [`Ack::keep`], or 3 in an [`Ack::delay`].
+    /// The number of a [`StreamId`], 2 in an [`Ack::keep`], 3 in an [`Ack::delay`], or 4 in an [`Ack::pods`].
     pub index: u32,
     /// A reserved field, which must be 0. An [`Ack::keep`] has the file's number here.
     pub zero: u32,
@@ -57,6 +60,17 @@ impl Ack {
     /// Returns the delay, if this is an [`Ack::delay`].
     pub fn as_delay(self) -> Option<Duration> {
         (self.index == DELAY_INDEX && self.zero == 0).then(|| Duration::from_millis(self.seq))
+    }
+
+    /// Tells the probe whether to read its default root of pods. It precedes the first acknowledgements of a
+    /// connection, and is not for [`AckValidator::validate`].
+    pub fn pods(are_wanted: bool) -> Ack {
+        Ack { index: PODS_INDEX, zero: 0, seq: u64::from(are_wanted) }
+    }
+
+    /// Returns whether pods are wanted, if this is an [`Ack::pods`].
+    pub fn as_pods(self) -> Option<bool> {
+        (self.index == PODS_INDEX && self.zero == 0 && self.seq <= 1).then_some(self.seq == 1)
     }
 
     pub fn to_bytes(self) -> [u8; ACK_BYTES] {

@@ -70,6 +70,9 @@ pub struct Hello {
     /// Whether the probe accepts [`crate::Ack::delay`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub takes_delay: bool,
+    /// Whether the probe reads pods only if [`crate::Ack::pods`] asks for them. Otherwise it does not accept that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub pods_on_request: bool,
 }
 
 /// The state of one feature of the probe on this machine, such as `cpu`, `tables`, `kernel_names` or `logs`.

@@ -27,7 +27,7 @@ end
 complete -c probe -n "__fish_probe_needs_command" -s c -l config -d 'Path of the YAML configuration file' -r -F
 complete -c probe -n "__fish_probe_needs_command" -l socket -d 'Path of the Unix socket that the gateway connects to [default: /run/bulkhead/probe.sock]' -r -F
 complete -c probe -n "__fish_probe_needs_command" -l state -d 'Directory that stores the read positions of log files [default: $STATE_DIRECTORY, else /var/lib/bulkhead-probe]' -r -F
-complete -c probe -n "__fish_probe_needs_command" -l log-root -d 'Directory that contains pod logs. Can be repeated [default: /var/log/pods]' -r -F
+complete -c probe -n "__fish_probe_needs_command" -l log-root -d 'Directory that contains pod logs. Can be repeated [default: /var/log/pods, while the gateway has `logs.pods`]' -r -F
 complete -c probe -n "__fish_probe_needs_command" -l link-root -d 'Directory into which links below a log root may point, such as /var/lib/docker/containers. Can be repeated' -r -F
 complete -c probe -n "__fish_probe_needs_command" -l containers -d 'Read the logs of the containers in DIR, as the set `docker`. Without DIR, this is /var/lib/docker/containers. Podman\'s is /var/lib/containers/storage/overlay-containers. Can be repeated' -r -F
 complete -c probe -n "__fish_probe_needs_command" -l files -d 'Read the log files that match GLOB, under the name NAME. Can be repeated' -r
@@ -57,7 +57,7 @@ complete -c probe -n "__fish_probe_needs_command" -f -a "help" -d 'Print this me
 complete -c probe -n "__fish_probe_using_subcommand run" -s c -l config -d 'Path of the YAML configuration file' -r -F
 complete -c probe -n "__fish_probe_using_subcommand run" -l socket -d 'Path of the Unix socket that the gateway connects to [default: /run/bulkhead/probe.sock]' -r -F
 complete -c probe -n "__fish_probe_using_subcommand run" -l state -d 'Directory that stores the read positions of log files [default: $STATE_DIRECTORY, else /var/lib/bulkhead-probe]' -r -F
-complete -c probe -n "__fish_probe_using_subcommand run" -l log-root -d 'Directory that contains pod logs. Can be repeated [default: /var/log/pods]' -r -F
+complete -c probe -n "__fish_probe_using_subcommand run" -l log-root -d 'Directory that contains pod logs. Can be repeated [default: /var/log/pods, while the gateway has `logs.pods`]' -r -F
 complete -c probe -n "__fish_probe_using_subcommand run" -l link-root -d 'Directory into which links below a log root may point, such as /var/lib/docker/containers. Can be repeated' -r -F
 complete -c probe -n "__fish_probe_using_subcommand run" -l containers -d 'Read the logs of the containers in DIR, as the set `docker`. Without DIR, this is /var/lib/docker/containers. Podman\'s is /var/lib/containers/storage/overlay-containers. Can be repeated' -r -F
 complete -c probe -n "__fish_probe_using_subcommand run" -l files -d 'Read the log files that match GLOB, under the name NAME. Can be repeated' -r
@@ -82,7 +82,7 @@ complete -c probe -n "__fish_probe_using_subcommand run" -s h -l help -d 'Print 
 complete -c probe -n "__fish_probe_using_subcommand doctor" -s c -l config -d 'Path of the YAML configuration file' -r -F
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l socket -d 'Path of the Unix socket that the gateway connects to [default: /run/bulkhead/probe.sock]' -r -F
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l state -d 'Directory that stores the read positions of log files [default: $STATE_DIRECTORY, else /var/lib/bulkhead-probe]' -r -F
-complete -c probe -n "__fish_probe_using_subcommand doctor" -l log-root -d 'Directory that contains pod logs. Can be repeated [default: /var/log/pods]' -r -F
+complete -c probe -n "__fish_probe_using_subcommand doctor" -l log-root -d 'Directory that contains pod logs. Can be repeated [default: /var/log/pods, while the gateway has `logs.pods`]' -r -F
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l link-root -d 'Directory into which links below a log root may point, such as /var/lib/docker/containers. Can be repeated' -r -F
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l containers -d 'Read the logs of the containers in DIR, as the set `docker`. Without DIR, this is /var/lib/docker/containers. Podman\'s is /var/lib/containers/storage/overlay-containers. Can be repeated' -r -F
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l files -d 'Read the log files that match GLOB, under the name NAME. Can be repeated' -r

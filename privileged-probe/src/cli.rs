@@ -55,7 +55,7 @@ pub struct Flags {
     /// Directory that stores the read positions of log files [default: $STATE_DIRECTORY, else /var/lib/bulkhead-probe].
     #[arg(long, value_name = "DIR", env = "BULKHEAD_PROBE_STATE")]
     pub state: Option<PathBuf>,
-    /// Directory that contains pod logs. Can be repeated [default: /var/log/pods].
+    /// Directory that contains pod logs. Can be repeated [default: /var/log/pods, while the gateway has `logs.pods`].
     #[arg(long = "log-root", value_name = "DIR", env = "BULKHEAD_LOG_ROOT", value_delimiter = ',')]
     pub log_root: Vec<PathBuf>,
     /// Directory into which links below a log root may point, such as /var/lib/docker/containers. Can be repeated.

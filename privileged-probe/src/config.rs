@@ -47,6 +47,8 @@ pub struct Options {
 pub struct Logs {
     /// The directories that contain pod logs.
     pub roots: Vec<PathBuf>,
+    /// Whether `roots` is the default, which is read only while the gateway asks for it.
+    pub pods_on_request: bool,
     /// The name and glob of each set of plain log files.
     pub files: Vec<(String, String)>,
     /// What to skip of the sets in `files` and of `pods`, by name.
@@ -62,6 +64,7 @@ impl Logs {
     pub fn reader_options(&self, containers: Vec<pod_log::ContainerRoot>, state: &Path) -> pod_log::Options {
         pod_log::Options {
             roots: self.roots.clone(),
+            pods_on_request: self.pods_on_request,
             files: self.files.clone(),
             sets: self.sets.clone(),
             link_roots: self.link_roots.clone(),
@@ -372,12 +375,11 @@ fn merge_logs(file: LogsFile, flags: &Flags) -> Result<Logs, ConfigError> {
     override_sets(&mut sets, "--exclude", &flags.exclude, |set, exclusion| set.exclude.push(exclusion.clone()))?;
     override_sets(&mut sets, "--start-at", &flags.start_at, |set, start| set.start_at = *start)?;
     override_sets(&mut sets, "--max-age", &flags.max_age, |set, age| set.max_age = Some(*age))?;
-    let roots = match &flags.log_root[..] {
-        [] => file.roots.unwrap_or_else(|| vec![PODS_ROOT.into()]),
-        roots => roots.to_vec(),
-    };
+    let named_roots = if flags.log_root.is_empty() { file.roots.unwrap_or_default() } else { flags.log_root.clone() };
+    let pods_on_request = named_roots.is_empty();
+    let roots = if pods_on_request { vec![PODS_ROOT.into()] } else { named_roots };
     let link_roots = if flags.link_root.is_empty() { file.link_roots } else { flags.link_root.clone() };
-    Ok(Logs { roots, files, sets, link_roots, containers })
+    Ok(Logs { roots, pods_on_request, files, sets, link_roots, containers })
 }
 
 fn ignored_keys(file: &LogsFile, flags: &Flags) -> Vec<String> {
@@ -473,6 +475,7 @@ mod tests {
         assert_eq!(got.cpu, Some(Cpu { hz: 49, tables: false, window: Duration::from_secs(5), ..Cpu::default() }));
         let logs = got.logs.expect("logs should be enabled");
         assert_eq!(logs.roots, [Path::new("/r")]);
+        assert!(!logs.pods_on_request);
         let pair = |n: &str, g: &str| (n.to_owned(), g.to_owned());
         assert_eq!(
             logs.files,
@@ -533,7 +536,9 @@ mod tests {
             none.cpu,
             Some(Cpu { hz: 97, tables: true, window: WINDOW, languages: true, rows_mib: 32, off_cpu: None })
         );
-        assert_eq!(none.logs.expect("logs should be enabled").roots, [Path::new(PODS_ROOT)]);
+        let logs = none.logs.expect("logs should be enabled");
+        assert_eq!(logs.roots, [Path::new(PODS_ROOT)]);
+        assert!(logs.pods_on_request);
     }
 
     #[test]

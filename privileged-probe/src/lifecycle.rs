@@ -232,6 +232,7 @@ fn hello(options: &Options, features: Vec<Feature>) -> std::io::Result<Hello> {
         features,
         can_keep: true,
         takes_delay: true,
+        pods_on_request: options.logs.as_ref().is_some_and(|logs| logs.pods_on_request),
     })
 }
 

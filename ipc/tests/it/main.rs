@@ -16,6 +16,7 @@ fn samples() -> Vec<(u64, Message, Vec<u8>)> {
         features: vec![Feature { name: "cpu".into(), on: false, reason: "no BTF".into() }],
         can_keep: true,
         takes_delay: false,
+        pods_on_request: false,
     };
     let opened = Opened {
         file: 3,

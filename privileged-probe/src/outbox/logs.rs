@@ -7,12 +7,15 @@
 //! The gateway may ask to keep the end of a file ([`ipc::Ack::keep`]). Acknowledged bytes from that offset on leave the
 //! queue and its window, but are not reported as durable. A disconnect puts them back in their original order. The work
 //! per acknowledgement and per keep does not depend on the number of files.
+//!
+//! While the gateway wants no pods, their messages are *withheld*: they leave the queue and its window, and are neither
+//! sent nor reported as durable. They return to the queue in their order when pods are wanted again.
 
 use super::{LOG_BYTES_MAX, OutgoingFrame};
 use ipc::{
-    Closed, KEEP_NOTHING, KEPT_BYTES_MAX, LOG_BULK_BYTES_MAX, LogBytes, LogCounts, Message, Opened, encode_head,
+    Closed, KEEP_NOTHING, KEPT_BYTES_MAX, LOG_BULK_BYTES_MAX, LogBytes, LogCounts, Message, Opened, Root, encode_head,
 };
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -60,6 +63,37 @@ enum QueuedMessage {
     Closed(Closed),
 }
 
+impl QueuedMessage {
+    fn file(&self) -> u32 {
+        match self {
+            QueuedMessage::Opened(opened) => opened.file,
+            QueuedMessage::Bytes(chunk) => chunk.file,
+            QueuedMessage::Closed(closed) => closed.file,
+        }
+    }
+}
+
+/// The messages of pods that wait for a gateway that wants them.
+#[derive(Debug, Default)]
+struct Withheld {
+    files: HashSet<u32>,
+    messages: Vec<QueuedMessage>,
+}
+
+impl Withheld {
+    /// Takes a message if it belongs to a pod, and returns any other. A file's announcement must come first.
+    fn take(&mut self, message: QueuedMessage) -> Option<QueuedMessage> {
+        if let QueuedMessage::Opened(Opened { file, root: Root::Pods, .. }) = &message {
+            self.files.insert(*file);
+        }
+        if !self.files.contains(&message.file()) {
+            return Some(message);
+        }
+        self.messages.push(message);
+        None
+    }
+}
+
 /// The number of a message in the order of creation.
 type Order = u64;
 
@@ -96,6 +130,8 @@ pub(super) struct LogQueue {
     entries: VecDeque<(Order, QueuedMessage)>,
     last_order: Order,
     connection: Option<Connection>,
+    /// It is `Some` while the gateway wants no pods.
+    withheld: Option<Withheld>,
     /// The number of [`Opened`] and [`Closed`] entries.
     events: usize,
     /// The queued chunks have the sequence numbers that follow this one.
@@ -110,14 +146,35 @@ pub(super) struct LogQueue {
 
 impl LogQueue {
     pub(super) fn opened(&mut self, opened: Opened) {
-        let kept = VecDeque::new();
-        let known = KnownFile { opened: None, is_announced: false, keep_from: KEEP_NOTHING, kept, closed: None };
-        self.files.insert(opened.file, known);
-        self.event(QueuedMessage::Opened(opened));
+        self.add(QueuedMessage::Opened(opened));
     }
 
     pub(super) fn closed(&mut self, closed: Closed) {
-        self.event(QueuedMessage::Closed(closed));
+        self.add(QueuedMessage::Closed(closed));
+    }
+
+    /// Queues or withholds a message.
+    fn add(&mut self, message: QueuedMessage) {
+        let wanted = match &mut self.withheld {
+            Some(withheld) => withheld.take(message),
+            None => Some(message),
+        };
+        let Some(message) = wanted else { return };
+
+        match &message {
+            QueuedMessage::Opened(opened) => {
+                let kept = VecDeque::new();
+                let known =
+                    KnownFile { opened: None, is_announced: false, keep_from: KEEP_NOTHING, kept, closed: None };
+                self.files.insert(opened.file, known);
+                self.event(message);
+            }
+            QueuedMessage::Bytes(chunk) => {
+                self.queued_bytes += chunk.bytes.len();
+                self.push(message);
+            }
+            QueuedMessage::Closed(_) => self.event(message),
+        }
     }
 
     fn event(&mut self, entry: QueuedMessage) {
@@ -142,14 +199,13 @@ impl LogQueue {
     }
 
     pub(super) fn bytes(&mut self, file: u32, mut offset: u64, mut bytes: Vec<u8>, has_more: bool) {
-        self.queued_bytes += bytes.len();
         while bytes.len() > LOG_BULK_BYTES_MAX {
             let remainder = bytes.split_off(LOG_BULK_BYTES_MAX);
-            self.push(QueuedMessage::Bytes(Chunk { file, offset, bytes: Arc::new(bytes), has_more: true }));
+            self.add(QueuedMessage::Bytes(Chunk { file, offset, bytes: Arc::new(bytes), has_more: true }));
             offset += LOG_BULK_BYTES_MAX as u64;
             bytes = remainder;
         }
-        self.push(QueuedMessage::Bytes(Chunk { file, offset, bytes: Arc::new(bytes), has_more }));
+        self.add(QueuedMessage::Bytes(Chunk { file, offset, bytes: Arc::new(bytes), has_more }));
     }
 
     fn queued_chunks(&self) -> u64 {
@@ -186,6 +242,32 @@ impl LogQueue {
             self.entries.push_front(entry);
         }
         self.queued_bytes += std::mem::take(&mut self.kept_bytes);
+    }
+
+    /// Withholds the queued and the future messages of pods. There must be no connection, so no bytes are kept.
+    pub(super) fn withhold_pods(&mut self) {
+        if self.withheld.is_some() {
+            return;
+        }
+        // The chunks that remain get new numbers, so that the first acknowledgement of a connection cannot cover them.
+        self.seq_before_front += self.queued_chunks();
+
+        let open_at_front: BTreeMap<Order, Opened> = self.files.drain().filter_map(|(_, known)| known.opened).collect();
+        let queued = std::mem::take(&mut self.entries).into_iter().map(|(_, message)| message);
+        self.events = 0;
+        self.queued_bytes = 0;
+        self.withheld = Some(Withheld::default());
+        for message in open_at_front.into_values().map(QueuedMessage::Opened).chain(queued) {
+            self.add(message);
+        }
+    }
+
+    /// Puts the withheld messages at the end of the queue.
+    pub(super) fn restore_pods(&mut self) {
+        let Some(withheld) = self.withheld.take() else { return };
+        for message in withheld.messages {
+            self.add(message);
+        }
     }
 
     pub(super) fn next(&mut self) -> Option<OutgoingFrame> {

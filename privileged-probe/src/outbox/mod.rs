@@ -2,7 +2,8 @@
 //!
 //! At 4 MiB of log bytes the reader pauses. At 8 MiB of stacks the oldest are dropped and counted. All unacknowledged
 //! entries are resent on a new connection, and so are log bytes that the gateway asked to keep. If the process
-//! crashes, logs are read again and stacks are lost.
+//! crashes, logs are read again and stacks are lost. The entries of pods are withheld from a gateway that does not want
+//! them.
 
 mod logs;
 mod profiles;
@@ -41,7 +42,7 @@ pub struct Outbox {
 #[derive(Debug)]
 struct OutboxCore {
     state: Mutex<OutboxQueues>,
-    /// Readable when log bytes were acknowledged or released.
+    /// Readable when log bytes were acknowledged or released, or when [`Outbox::wants_pods`] was set.
     durable: EventFd,
     /// Readable when there is something to send.
     work: EventFd,
@@ -56,6 +57,7 @@ struct OutboxQueues {
     ring: Ring,
     status: Status,
     intervals: Intervals,
+    wants_pods: bool,
     /// Alternates the queue that is polled first, so that neither starves.
     logs_first: bool,
 }
@@ -117,8 +119,8 @@ impl Outbox {
         state.logs.take_durable()
     }
 
-    /// Returns a descriptor that is readable when [`Outbox::take_durable`] or [`Outbox::has_log_space`] may have a new
-    /// result.
+    /// Returns a descriptor that is readable when [`Outbox::take_durable`], [`Outbox::has_log_space`] or
+    /// [`Outbox::wants_pods`] may have a new result.
     pub fn durable_fd(&self) -> BorrowedFd<'_> {
         self.shared.durable.as_fd()
     }
@@ -148,6 +150,23 @@ impl Outbox {
 
     pub(crate) fn set_intervals(&self, intervals: Intervals) {
         self.lock().intervals = intervals;
+    }
+
+    /// Returns whether the latest gateway has asked for the logs of pods. That lasts while no gateway is connected.
+    pub fn wants_pods(&self) -> bool {
+        self.lock().wants_pods
+    }
+
+    /// Records whether the gateway wants pods; call before [`Outbox::connected`].
+    pub(crate) fn set_wants_pods(&self, wants_pods: bool) {
+        let mut state = self.lock();
+        state.wants_pods = wants_pods;
+        if wants_pods {
+            state.logs.restore_pods();
+        } else {
+            state.logs.withhold_pods();
+        }
+        self.wake_reader();
     }
 
     pub fn stopping(&self) -> bool {

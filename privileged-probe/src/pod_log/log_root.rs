@@ -55,6 +55,10 @@ pub(super) struct LogRoot {
     pub(super) open_error: Option<ErrorKind>,
     /// Whether it is normal that the directory does not exist.
     pub(super) is_optional: bool,
+    /// Whether it is read only while the gateway wants pods.
+    pub(super) is_on_request: bool,
+    /// Whether the directory stays closed, because the gateway does not want it now.
+    pub(super) is_paused: bool,
     shares: Arc<Shares>,
     /// The access for opening the directory, whose path may lead to a share through a symlink.
     opening: Access,
@@ -151,7 +155,19 @@ impl LogRoot {
         let shares = shares.clone();
         // A machine without pods does not have the default root.
         let is_optional = matches!(kind, Kind::Pods) && path == Path::new(PODS_ROOT);
-        LogRoot { kind, options, path, root: None, is_hung: false, open_error: None, is_optional, shares, opening }
+        LogRoot {
+            kind,
+            options,
+            path,
+            root: None,
+            is_hung: false,
+            open_error: None,
+            is_optional,
+            is_on_request: false,
+            is_paused: false,
+            shares,
+            opening,
+        }
     }
 
     pub(super) fn is_pods(&self) -> bool {
@@ -190,8 +206,20 @@ impl LogRoot {
         if let Kind::Files { patterns, .. } = &self.kind { patterns } else { &[] }
     }
 
-    /// Reopens the root by its path. Returns whether it is a different directory than before.
+    /// Closes the directory and forgets its errors, so that scans neither find nor report anything in it.
+    pub(super) fn pause(&mut self) {
+        self.is_paused = true;
+        self.root = None;
+        self.is_hung = false;
+        self.open_error = None;
+    }
+
+    /// Reopens the root by its path, unless it is paused. Returns whether it is a different directory than before.
     pub(super) fn open(&mut self) -> io::Result<bool> {
+        if self.is_paused {
+            return Ok(false);
+        }
+
         let path = if let Kind::Docker(root) = &self.kind { root.readable_path() } else { self.path.clone() };
         let shares = self.shares.clone();
         // If the path reaches a share through a symlink, only the real path of the open directory shows which one.

@@ -101,7 +101,10 @@ impl LogTailer {
         let shares = Shares::start().map_err(LogsError::Threads)?;
         let mut roots = configured_roots(options, &shares)?;
         for root in &mut roots {
-            if let Err(error) = root.open() {
+            root.is_on_request = options.pods_on_request && (root.is_pods() || root.is_link_root());
+            if root.is_on_request {
+                root.pause();
+            } else if let Err(error) = root.open() {
                 warn_about_root(root, &error);
             }
         }
@@ -140,6 +143,7 @@ impl LogTailer {
         let now = self.now();
         let intervals = sink.intervals();
         self.files.apply_acks(sink);
+        changes.needs_scan |= self.files.follow_request(sink, now);
         // These have the names from before a rename, so they must be applied before the scan.
         self.files.apply_writers(&mut std::mem::take(&mut changes.renamed_writers));
 
@@ -281,7 +285,7 @@ impl LogTailer {
     /// Sleeps until an event or an acknowledgement arrives, or a timer is due.
     fn wait(&self, sink: &impl LogSink, changes: &Changes, timers: &Timers, has_more_work: bool) {
         let mut fds = vec![PollFd::new(sink.stop_fd(), PollFlags::POLLIN)];
-        if self.files.unacked.has_bytes() {
+        if self.files.unacked.has_bytes() || self.files.places.iter().any(|place| place.is_paused) {
             fds.push(PollFd::new(sink.durable_fd(), PollFlags::POLLIN));
         }
         fds.extend(self.files.pipes().map(|pipe| PollFd::new(pipe, PollFlags::POLLIN)));

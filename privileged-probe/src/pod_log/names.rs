@@ -28,6 +28,11 @@ pub(super) fn top_level(path: &[u8]) -> &[u8] {
     path.split(|&b| b == b'/').next().unwrap_or(path)
 }
 
+/// Returns whether a path has the form `POD/CONTAINER/N.log`, with or without the suffix of a rotated file.
+pub(super) fn is_pod_log(path: &[u8]) -> bool {
+    path.split(|&b| b == b'/').count() == 3 && ipc::container_log_base(file_name(path)).is_some()
+}
+
 pub(super) fn is_gzip(path: &[u8]) -> bool {
     path.ends_with(b".gz")
 }

@@ -22,6 +22,8 @@ pub const DOCKER: &str = "docker";
 pub struct Options {
     /// The values of `--log-root`. If there are none, [`PODS_ROOT`] is used.
     pub roots: Vec<PathBuf>,
+    /// Whether `roots` and `link_roots` are read only while the gateway wants pods.
+    pub pods_on_request: bool,
     /// The values of `--files NAME=GLOB`.
     pub files: Vec<(String, String)>,
     /// The settings of the sets in `files`, of [`PODS`] and of [`DOCKER`], by name.

@@ -14,6 +14,7 @@
 
 use super::found::FOUND_MAX;
 use super::identity::Id;
+use super::names::is_pod_log;
 use super::sent_tails::{self, SentTail, SentTails};
 use crate::gzip::Survey;
 use serde::{Deserialize, Serialize};
@@ -216,6 +217,10 @@ impl Positions {
         self.in_doubt = stored.in_doubt;
         self.first_sizes = stored.first_sizes.into_iter().collect();
 
+        // No pod's file is seen while the gateway wants no pods, so that time does not count for their positions.
+        let of_pods = stored.entries.iter().filter(|(.., Bytes(path))| is_pod_log(path));
+        let pods_seen = of_pods.map(|(.., seen, _)| *seen).max().unwrap_or(now).min(now);
+
         let mut contents = stored.contents.into_iter();
         let mut flushes: HashMap<Id, Vec<u64>> = stored.flushes.into_iter().collect();
         for (key, generation, end, highest_read, ended, seen, Bytes(path)) in stored.entries {
@@ -241,7 +246,8 @@ impl Positions {
                 is_copy,
                 flushes,
             };
-            if seen.saturating_add(RETENTION_S) >= now {
+            let last_scan = if is_pod_log(&position.path) { pods_seen } else { now };
+            if seen.saturating_add(RETENTION_S) >= last_scan {
                 self.entries.insert(key, position);
             }
         }
@@ -566,6 +572,20 @@ mod tests {
         let (read, warning) = Positions::load(dir.path(), 1_000_000);
         assert_eq!((read.get(&[1; 16]), read.len(), warning), (Some(&position(7, 1_000_000)), 1, None));
         assert_eq!(read.with_content(&[7; 16]).map(|(key, _)| key).collect::<Vec<_>>(), [[1; 16]]);
+    }
+
+    #[test]
+    fn the_positions_of_pods_do_not_expire_while_no_pod_is_read() {
+        let dir = tempfile::tempdir().expect("create a temporary directory");
+        let (mut positions, _) = Positions::load(dir.path(), 0);
+        let of_pod = |seen| FilePosition { path: b"shop_cart_1/web/0.log".to_vec(), ..position(7, seen) };
+        positions.put([1; 16], of_pod(2 * RETENTION_S));
+        positions.put([2; 16], of_pod(0));
+        positions.save().expect("save the positions");
+
+        let (read, _) = Positions::load(dir.path(), 10 * RETENTION_S);
+        assert!(read.get(&[1; 16]).is_some());
+        assert!(read.get(&[2; 16]).is_none(), "this file had been gone for two weeks when pods were last read");
     }
 
     #[test]

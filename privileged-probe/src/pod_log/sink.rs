@@ -16,8 +16,10 @@ pub trait LogSink {
     fn log_bytes(&self, file: u32, offset: u64, bytes: Vec<u8>, has_more: bool) -> bool;
     /// Returns the file numbers and end offsets that became durable since the last call.
     fn take_durable(&self) -> Vec<(u32, u64)>;
-    /// Returns a descriptor that is readable when there is a new acknowledgement.
+    /// Returns a descriptor that is readable when there is a new acknowledgement, or pods have become wanted.
     fn durable_fd(&self) -> BorrowedFd<'_>;
+    /// Returns whether the gateway has asked for pods. See [`super::Options::pods_on_request`].
+    fn wants_pods(&self) -> bool;
     fn stopping(&self) -> bool;
     /// Returns a descriptor that is readable once the reader should stop.
     fn stop_fd(&self) -> BorrowedFd<'_>;
@@ -45,6 +47,9 @@ impl LogSink for Outbox {
     }
     fn durable_fd(&self) -> BorrowedFd<'_> {
         Outbox::durable_fd(self)
+    }
+    fn wants_pods(&self) -> bool {
+        Outbox::wants_pods(self)
     }
     fn stopping(&self) -> bool {
         Outbox::stopping(self)

@@ -1,5 +1,5 @@
 //! Handles one connection on the probe socket. After the handshake it sends frames and receives acknowledgements
-//! ([`AckValidator`]) and keeps.
+//! ([`AckValidator`]), keeps and the gateway's settings.
 //!
 //! The socket is non-blocking. If the client does not read a frame within the timeout, the connection is closed, so a
 //! stalled client costs only one frame of memory beyond the outbox.
@@ -33,6 +33,8 @@ pub(super) struct Client<'a> {
     outbox: &'a Outbox,
     validator: &'a mut AckValidator,
     limits: Limits,
+    /// See [`Hello::pods_on_request`].
+    pods_on_request: bool,
     /// The frame being written, the bytes written so far, and when writing began.
     out: Option<(OutgoingFrame, usize, Instant)>,
     /// The bytes of an incomplete acknowledgement.
@@ -59,6 +61,7 @@ impl<'a> Client<'a> {
             outbox,
             validator,
             limits,
+            pods_on_request: false,
             out: None,
             partial,
             greeted: now,
@@ -69,6 +72,7 @@ impl<'a> Client<'a> {
     }
 
     pub(super) fn serve(&mut self, hello: &Hello) -> Disconnect {
+        self.pods_on_request = hello.pods_on_request;
         self.put(Message::Hello(hello.clone()));
         let mut open = false;
         loop {
@@ -191,7 +195,7 @@ impl<'a> Client<'a> {
         Ok(())
     }
 
-    /// Applies an acknowledgement, a keep or a delay. The error describes the violation.
+    /// Applies one message of the gateway. The error describes the violation.
     fn apply(&mut self, ack: Ack) -> Result<(), String> {
         // The outbox limits keeps by the number of frames that it has sent.
         if let Some((file, offset)) = ack.as_keep() {
@@ -209,6 +213,14 @@ impl<'a> Client<'a> {
         if let Some(intervals) = ack.as_delay().map(Intervals::of) {
             self.status_interval = intervals.poll;
             self.outbox.set_intervals(intervals);
+            return Ok(());
+        }
+        if let Some(are_wanted) = ack.as_pods() {
+            // The queue can be rearranged only while none of it has been sent on this connection.
+            if !self.pods_on_request || self.validator.is_synchronised() {
+                return Err("the client chose whether pods are read, unasked or after the handshake".to_owned());
+            }
+            self.outbox.set_wants_pods(are_wanted);
             return Ok(());
         }
         let (index, seq) = self.validator.validate(ack).map_err(|violation| violation.to_string())?;

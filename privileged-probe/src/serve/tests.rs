@@ -21,11 +21,14 @@ struct TestServer {
 
 impl TestServer {
     fn new(limits: Limits, rule: PeerPolicy) -> TestServer {
+        TestServer::with_hello(limits, rule, Hello { version: 1, start: [3; 16], ..Hello::default() })
+    }
+
+    fn with_hello(limits: Limits, rule: PeerPolicy, hello: Hello) -> TestServer {
         let dir = tempfile::tempdir().expect("create a temporary directory");
         let path = dir.path().join("probe.sock");
         let probe_socket = ListeningSocket::open(&path, &rule).expect("open the probe socket");
         let outbox = Outbox::new().expect("create the outbox");
-        let hello = Hello { version: 1, start: [3; 16], ..Hello::default() };
         let serve = SocketServer { listener: probe_socket.listener, rule, hello, limits };
         let theirs = outbox.clone();
         let thread = Some(std::thread::spawn(move || serve.run(&theirs)));
@@ -143,6 +146,61 @@ fn bytes(frame: Option<Frame>) -> (u64, LogBytes, Vec<u8>) {
     match frame {
         Some(Frame { seq, message: Message::LogBytes(b), bulk }) => (seq, b, bulk),
         other => panic!("expected log bytes, got {other:?}"),
+    }
+}
+
+#[test]
+fn unacknowledged_bytes_of_pods_wait_for_a_gateway_that_wants_them() {
+    let fixture = TestServer::with_hello(quick(), own(), Hello { pods_on_request: true, ..Hello::default() });
+    let connect = |wants_pods| {
+        let mut client = fixture.connect();
+        assert!(matches!(client.next(), Some(Frame { message: Message::Hello(_), .. })));
+        assert!(client.sends(&Ack::pods(wants_pods).to_bytes()) && client.reports(0, 0));
+        client
+    };
+    let next_text = |client: &mut TestClient, file: u32, position: u64| {
+        let Some(Frame { message: Message::Opened(opened), .. }) = client.next_but_status() else { panic!("no file") };
+        assert_eq!((opened.file, opened.position), (file, position));
+        let (seq, _, text) = bytes(client.next_but_status());
+        (seq, String::from_utf8(text).expect("the text should be UTF-8"))
+    };
+
+    // The gateway stores the first line, and has the second kept as an open record.
+    fixture.outbox.opened(opened(1));
+    fixture.outbox.log_bytes(1, 0, b"one\ntwo\n".to_vec(), false);
+    let mut client = connect(true);
+    let (seq, _) = next_text(&mut client, 1, 0);
+    assert!(client.sends(&Ack::keep(1, 4).to_bytes()) && client.sends(&Ack::new(StreamId::Logs, seq).to_bytes()));
+    drop(client);
+
+    // The reader may add bytes before it notices that pods are no longer wanted.
+    let mut client = connect(false);
+    assert!(matches!(client.next(), Some(Frame { message: Message::Status(status), .. }) if status.log.waiting == 0));
+    fixture.outbox.log_bytes(1, 8, b"three\n".to_vec(), false);
+    fixture.outbox.opened(Opened { root: Root::Files { name: "app".into() }, ..opened(2) });
+    fixture.outbox.log_bytes(2, 0, b"plain\n".to_vec(), false);
+    let (seq, text) = next_text(&mut client, 2, 0);
+    assert_eq!(text, "plain\n");
+    assert!(client.sends(&Ack::new(StreamId::Logs, seq).to_bytes()));
+    drop(client);
+
+    let mut client = connect(true);
+    assert!(matches!(client.next_but_status(), Some(Frame { message: Message::Opened(o), .. }) if o.file == 2));
+    assert_eq!(next_text(&mut client, 1, 4).1, "two\n");
+    assert_eq!(bytes(client.next_but_status()).2, b"three\n");
+    assert_eq!(fixture.outbox.take_durable(), [(1, 4), (2, 6)]);
+}
+
+#[test]
+fn a_choice_of_pods_is_refused_for_a_named_root_and_after_the_handshake() {
+    for pods_on_request in [false, true] {
+        let fixture = TestServer::with_hello(quick(), own(), Hello { pods_on_request, ..Hello::default() });
+        let mut client = fixture.connect();
+        if pods_on_request {
+            assert!(client.reports(0, 0));
+        }
+        assert!(client.sends(&Ack::pods(true).to_bytes()));
+        assert!(client.expect_disconnect() && !fixture.outbox.wants_pods());
     }
 }
 

@@ -3,7 +3,8 @@
 //! [`discover`] opens the files that a scan found, [`resume`] decides where to start reading each, and [`send`] queues
 //! their chunks round-robin. [`unacked`] advances the positions. [`skip`] skips old content, [`rest`] holds back a
 //! line that is not finished, [`moved`] follows renamed files, and [`deleted`] limits the space of deleted ones.
-//! [`report`] tells the gateway what is read and what is not. This module tracks changes to open files and closes them.
+//! [`report`] tells the gateway what is read and what is not, and [`on_request`] pauses the pods that it does not want.
+//! This module tracks changes to open files and closes them.
 //!
 //! A container's file is announced only after all its earlier files are closed. A position belongs to at most one open
 //! file, and at most [`FILES_MAX`] files are open. The work per chunk does not depend on the number of files.
@@ -17,6 +18,7 @@
 mod deleted;
 mod discover;
 mod moved;
+mod on_request;
 mod read_errors;
 mod report;
 mod rest;

@@ -131,6 +131,10 @@ impl OpenFiles {
             if !file.is_ready() || self.is_blocked(inode, file) || self.unsaved.contains(&inode) {
                 continue;
             }
+            // Withheld bytes do not fill the outbox, so its window would not end this round.
+            if self.places[file.place].is_on_request && !sink.wants_pods() {
+                continue;
+            }
 
             let group = self.groups.get(&file.group).cloned().unwrap_or_default();
             let end = self.end_of(file, now);

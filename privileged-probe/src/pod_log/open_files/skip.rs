@@ -38,9 +38,9 @@ impl OpenFiles {
     pub(super) fn note_first_sizes(&mut self, scanned: &ScanResult) {
         let failed = scanned.refused.iter().filter(|(_, why)| matches!(why, Refusal::Hung | Refusal::Other));
         let failed: Vec<&Name> = failed.map(|(name, _)| name).collect();
-        // Forget the sizes of files that are gone. A scan in which something hangs or fails does not show which those
-        // are.
-        if failed.is_empty() && !self.positions.first_sizes.is_empty() {
+        // Forget the sizes of files that are gone. A scan in which something hangs, fails or is paused does not show
+        // which those are.
+        if failed.is_empty() && !self.may_have_paused_sizes() && !self.positions.first_sizes.is_empty() {
             let present: HashSet<_> = scanned.files.iter().map(|found| found.location.id(b"")).collect();
             self.positions.first_sizes.retain(|id, _| present.contains(id));
         }
@@ -62,9 +62,16 @@ impl OpenFiles {
             failed.into_iter().filter(|(index, dir)| is_within_any(&self.unlisted, *index, dir)).cloned().collect();
     }
 
+    /// Returns whether some of the first sizes may belong to the files of a paused root.
+    fn may_have_paused_sizes(&self) -> bool {
+        let paused = self.places.iter().filter(|place| place.is_paused && place.options.start_at == StartAt::End);
+        paused.filter_map(|place| place.set()).any(|set| self.positions.sets.contains(set))
+    }
+
     /// Records the sets that were never scanned before. The roots of those that start at the end become unlisted.
     fn register_new_sets(&mut self) {
-        let sets = self.places.iter().enumerate().filter_map(|(index, place)| Some((index, place.set()?)));
+        let scanned = self.places.iter().enumerate().filter(|(_, place)| !place.is_paused);
+        let sets = scanned.filter_map(|(index, place)| Some((index, place.set()?)));
         let new: Vec<(usize, &str)> = sets.filter(|(_, set)| !self.positions.sets.contains(*set)).collect();
         for (index, set) in new {
             if self.places[index].options.start_at == StartAt::End {

@@ -64,6 +64,7 @@ struct Inner {
     stopping: AtomicBool,
     /// Whether bytes are acknowledged immediately.
     prompt: AtomicBool,
+    wants_pods: AtomicBool,
 }
 
 impl FakeGateway {
@@ -76,6 +77,7 @@ impl FakeGateway {
             stop: event(),
             stopping: AtomicBool::new(false),
             prompt: AtomicBool::new(true),
+            wants_pods: AtomicBool::new(false),
         }))
     }
 
@@ -96,6 +98,11 @@ impl FakeGateway {
     pub(crate) fn manual_ack(self) -> FakeGateway {
         self.0.prompt.store(false, Ordering::SeqCst);
         self
+    }
+
+    pub(crate) fn set_wants_pods(&self, wants_pods: bool) {
+        self.0.wants_pods.store(wants_pods, Ordering::SeqCst);
+        let _ = self.0.durable.write(1);
     }
 
     /// Acknowledges everything received so far.
@@ -297,6 +304,10 @@ impl LogSink for FakeGateway {
 
     fn durable_fd(&self) -> BorrowedFd<'_> {
         self.0.durable.as_fd()
+    }
+
+    fn wants_pods(&self) -> bool {
+        self.0.wants_pods.load(Ordering::SeqCst)
     }
 
     fn stopping(&self) -> bool {

@@ -5,6 +5,7 @@ mod compressed;
 mod containers;
 mod docker;
 mod kept;
+mod on_request;
 mod plain_files;
 mod selection;
 mod shares;

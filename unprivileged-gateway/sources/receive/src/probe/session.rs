@@ -16,6 +16,7 @@ use super::stream_queue::{StreamQueue, Synced};
 use super::window_check::WindowCheck;
 use bytes::Bytes;
 use ipc::{Ack, Hello, Intervals, LogBytes, Message, Opened, Root, Stacks, StreamId, VERSION};
+use model::file_roots::PODS;
 use model::signal::Signal;
 use pprof::Limits;
 use std::collections::BTreeSet;
@@ -93,6 +94,8 @@ pub(super) struct Session<'a, S> {
     pods_changed: watch::Receiver<()>,
     /// The intervals that the probe follows, or `None` if it cannot be told the gateway's maximum delay.
     intervals: Option<Intervals>,
+    /// Whether the probe waits to be told if pods are wanted.
+    pods_on_request: bool,
     /// It is false while the queues are full.
     is_reading: bool,
     last_frame: Instant,
@@ -132,6 +135,7 @@ pub(super) async fn run<S: AsyncRead + AsyncWrite>(
         blocked_by: [None, None],
         pods_changed,
         intervals,
+        pods_on_request: hello.pods_on_request,
         is_reading: true,
         last_frame: Instant::now(),
         last_tick: Instant::now(),
@@ -181,6 +185,11 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
     /// Sends the initial acknowledgements. The one for logs is 0, because the watermark of each file records its stored
     /// bytes.
     async fn send_initial_acks(&mut self) -> Result<(), Disconnect> {
+        // A reload that changes the sources makes a new connection, so the probe is told again.
+        if self.pods_on_request {
+            self.send([Ack::pods(self.context.sources.contains_key(PODS))]).await?;
+        }
+
         let watermark = self.context.intake.store().synced_watermark(Signal::Profiles, &Stream::Stack(self.start));
         // Windows are numbered from 1, so 0 acknowledges none. The end of a watermark is exclusive.
         let last_stored = watermark.and_then(|mark| mark.contiguous_end()).map_or(0, |end| end.saturating_sub(1));

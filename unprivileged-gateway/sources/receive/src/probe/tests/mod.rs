@@ -5,6 +5,7 @@ mod delivery;
 mod exactly_once;
 mod hostile;
 mod names;
+mod pods_on_request;
 mod records;
 
 use super::{ProbeState, Setup};
@@ -73,6 +74,10 @@ impl TestStorage {
     }
 
     pub(super) fn gateway(&self, storage: &Path) -> Gateway {
+        self.gateway_with_source(storage, "pods")
+    }
+
+    fn gateway_with_source(&self, storage: &Path, source: &str) -> Gateway {
         let (storage, telemetry) = self.store(storage);
         let stopped = CancellationToken::new();
         let stop = stopped.clone().drop_guard();
@@ -80,7 +85,7 @@ impl TestStorage {
         let setup = Setup {
             socket: self.socket(),
             node: "n1".into(),
-            sources: [("pods".to_owned(), None)].into(),
+            sources: [(source.to_owned(), None)].into(),
             containers: super::ContainerRules::new(&Default::default()).expect("the default rules are valid"),
             window: None,
             intake: storage.intake.clone(),
