@@ -137,7 +137,8 @@ fn resolve(name: &str, operator: &str, lookup: Lookup<'_>) -> Result<String, (St
             .ok_or((format!("the variable `{name}` is not set: {why}"), format!("set `{name}` and start again")));
     }
     let help = "write `${NAME}`, `${NAME:-default}` or `${NAME:?why}`".to_owned();
-    Err((format!("`${{{name}{operator}}}` is not a valid variable reference"), help))
+    // The text is not quoted, because it may be a part of a secret that was never meant as a reference.
+    Err(("this `${` is not a valid variable reference".to_owned(), help))
 }
 
 /// Returns the message and the help for the first reference that does not do what it seems to.
@@ -146,7 +147,7 @@ fn misread_reference(text: &str) -> Option<(String, &'static str)> {
         let Some((inner, _)) = part.split_once('}') else { continue };
         let Some((name, operator)) = split_reference(inner.trim_start()) else { continue };
         if inner.starts_with(char::is_whitespace) {
-            let message = format!("the variable `{name}` is not expanded, because a space follows `${{`");
+            let message = "a variable is not expanded, because a space follows `${`".to_owned();
             return Some((message, "remove the spaces, or write `$${` for a literal `${`"));
         }
         if operator.starts_with(":-") && operator.contains('{') {

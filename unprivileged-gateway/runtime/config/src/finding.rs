@@ -1,9 +1,10 @@
 //! Errors and warnings of a configuration, with line, caret and fix.
 //!
 //! Secrets on a shown line are replaced by `(secret)` before anything is printed, and the caret moves with them.
+//! In a text that does not parse, anything may be a secret, so only the position is shown.
 
-use crate::mask::{comment_cut, mask, safe_key, unparsed_line_cuts};
-use crate::source::{Layer, Place, Source, Sources};
+use crate::mask::{comment_and_anchor_cuts, mask, safe_key};
+use crate::source::{Place, Source, Sources};
 use model::visible::is_hidden;
 use serde::Serialize;
 use std::fmt::Write;
@@ -181,15 +182,17 @@ impl Findings {
 
     /// Returns the masked line, the column of the first caret, and the number of carets.
     fn excerpt(&self, place: Place, source: &Source) -> Option<(String, usize, usize)> {
-        let raw = source.text.lines().nth(place.line.checked_sub(1)?).filter(|line| line.len() <= LINE_BYTES_MAX)?;
+        if !self.sources.is_parsed(place.source) {
+            return None;
+        }
+
+        // In YAML, a carriage return also ends a line.
+        let mut lines = source.text.lines().flat_map(|line| line.split('\r'));
+        let raw = lines.nth(place.line.checked_sub(1)?).filter(|line| line.len() <= LINE_BYTES_MAX)?;
         let chars: Vec<char> = raw.chars().map(|c| if c == '\t' { ' ' } else { c }).collect();
         let end = if place.end_line > place.line { chars.len() } else { place.end_column.min(chars.len()) };
         let mut cuts: Vec<(usize, usize)> = self.hidden_on(place.source, place.line, chars.len());
-        if self.sources.is_parsed(place.source) {
-            cuts.extend(comment_cut(&chars));
-        } else {
-            cuts.extend(unparsed_line_cuts(&chars, source.layer > Layer::File));
-        }
+        cuts.extend(comment_and_anchor_cuts(&chars));
         cuts.sort_unstable();
         let (line, start) = mask(&chars, &cuts, place.column);
         let (_, end) = mask(&chars, &cuts, end);
@@ -251,6 +254,7 @@ fn window(line: String, start: usize, end: usize) -> (String, usize, usize) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::source::Layer;
 
     fn shown(text: &str, hide: &[(usize, usize)], mark: (usize, usize)) -> String {
         let mut sources = Sources::default();

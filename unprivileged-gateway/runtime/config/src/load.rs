@@ -295,6 +295,11 @@ impl<'a> Loader<'a> {
             self.partial = true;
             return None;
         };
+        if let Some(finding) = misread::find_split_secret(&node, schema::root()) {
+            self.findings.push(finding);
+            self.partial = true;
+            return None;
+        }
         hide_secrets(&node, Some(schema::root()), &mut self.sources);
         self.sources.mark_parsed(source);
         let environment = self.environment;

@@ -1,17 +1,12 @@
 //! Masks secrets in lines that are shown in error messages.
 //!
-//! Known secrets are masked by position. In a text that could not be parsed, only keys and the values of keys that
-//! never hold a secret stay readable.
+//! Known secrets are masked by position. No line is shown of a text that could not be parsed.
 
-use crate::schema;
 use crate::secret::MASK;
 
 /// A value is treated as a secret if its key contains one of these words, even if the key is unknown.
 const SECRET_WORDS: [&str; 8] =
     ["password", "passwd", "pasword", "secret", "token", "bearer", "authorization", "api-key"];
-
-/// Longer text in the position of a key is not treated as a key.
-const KEY_CHARS_MAX: usize = 40;
 
 /// The maximum length of a path that a message quotes.
 const PATH_CHARS_MAX: usize = 200;
@@ -45,95 +40,24 @@ pub(super) fn word_of(key: &str) -> &str {
     &key[..end]
 }
 
-/// Returns the range of a comment that seems to contain a secret. Comments are not part of the tree.
-pub(super) fn comment_cut(line: &[char]) -> Option<Cut> {
-    let at = line.windows(2).position(|pair| pair == [' ', '#'])? + 1;
-    let comment: String = line[at..].iter().collect();
-    let lower = comment.to_ascii_lowercase();
-    (SECRET_WORDS.iter().any(|word| lower.contains(word)) || may_hold_credential(&comment)).then_some((at, line.len()))
-}
-
-/// Returns the ranges to mask in a line of a text that could not be parsed. `path` is true if the line begins with
-/// `a.b.c=`.
-pub(super) fn unparsed_line_cuts(line: &[char], path: bool) -> Vec<Cut> {
-    let mut scanner = LineScanner { cuts: Vec::new(), key: None, at_key: true };
-    let mut at = 0;
-    if path && let Some(equals) = line.iter().position(|c| *c == '=') {
-        let keys: String = line[..equals].iter().collect();
-        scanner.key = keys.rsplit('.').next().map(str::to_owned);
-        scanner.at_key = false;
-        at = equals + 1;
-    }
-    while at < line.len() {
-        let end = (at..line.len()).find(|at| is_structure(line[*at]) || is_separator(line, *at)).unwrap_or(line.len());
-        if end > at {
-            scanner.run(line, at, end);
-            at = end;
-        } else {
-            match line[at] {
-                '{' | ',' => {
-                    scanner.key = None;
-                    scanner.at_key = true;
-                }
-                '}' | ']' => {
-                    scanner.key = None;
-                    scanner.at_key = false;
-                }
-                '#' => {
-                    scanner.cuts.push((at, line.len()));
-                    break;
-                }
-                _ => {}
-            }
-            at += 1;
+/// Returns the ranges of the comment and the anchors of a line. They are not part of the tree, and an unquoted secret
+/// turns into one if it has a `#` or a `&`.
+pub(super) fn comment_and_anchor_cuts(line: &[char]) -> Vec<Cut> {
+    let ends_token = |c: &char| " ,[]{}".contains(*c);
+    // The value of `--set` begins after a `=`.
+    let begins_token = |at: &usize| *at == 0 || ends_token(&line[at - 1]) || line[at - 1] == '=';
+    let mut cuts = Vec::new();
+    for at in (0..line.len()).filter(begins_token) {
+        let rest = &line[at..];
+        match rest {
+            ['#', ..] => cuts.push((at, line.len())),
+            // This is the operator of a condition.
+            ['&', '&', ' ', ..] => {}
+            ['&', ..] => cuts.push((at, at + rest.iter().position(ends_token).unwrap_or(rest.len()))),
+            _ => {}
         }
     }
-    scanner.cuts
-}
-
-fn is_structure(c: char) -> bool {
-    matches!(c, '{' | '}' | '[' | ']' | ',' | '"' | '\'' | '#')
-}
-
-/// Returns whether this is a colon that YAML treats as a separator, or one that a no-break space follows by mistake.
-fn is_separator(line: &[char], at: usize) -> bool {
-    line[at] == ':' && line.get(at + 1).is_none_or(|next| matches!(next, ' ' | '\u{a0}'))
-}
-
-struct LineScanner {
-    cuts: Vec<Cut>,
-    /// The key whose value comes next, while that is certain.
-    key: Option<String>,
-    /// Whether a key may begin here, which is at the start of the line and after `{` or `,`.
-    at_key: bool,
-}
-
-impl LineScanner {
-    /// Handles one run of text without structure: a key, a value, or neither.
-    fn run(&mut self, line: &[char], from: usize, to: usize) {
-        let text: String = line[from..to].iter().collect();
-        let text = text.trim().trim_start_matches("- ");
-        if !text.contains(char::is_alphanumeric) {
-            return;
-        }
-        let after = line[to..].iter().position(|c| !matches!(c, '"' | '\'')).map(|skip| to + skip);
-        let is_key = after.is_some_and(|after| is_separator(line, after));
-        let harmless_word = |c: char| c.is_ascii_alphanumeric() || "-_. ".contains(c);
-        if is_key && self.at_key && text.len() <= KEY_CHARS_MAX && text.chars().all(harmless_word) {
-            self.key = Some(text.to_owned());
-            self.at_key = false;
-            return;
-        }
-        // A separator before the value is not part of it.
-        let from = from + line[from..to].iter().take_while(|c| matches!(c, ':' | ' ')).count();
-        let shown = self.key.as_deref().is_some_and(schema::is_harmless_key) && !is_key && !may_hold_credential(text);
-        if !shown {
-            self.cuts.push((from, to));
-        }
-        if is_key {
-            self.key = None;
-        }
-    }
+    cuts
 }
 
 /// Replaces each range with `(secret)`, merging those that overlap. Returns the line and the new position of `column`.
@@ -165,34 +89,4 @@ pub(super) fn mask(chars: &[char], cuts: &[Cut], column: usize) -> (String, usiz
     line.extend(&chars[at..]);
     let moved = moved.unwrap_or_else(|| width + column.saturating_sub(at).min(chars.len() - at));
     (line, moved)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn shown(line: &str, path: bool) -> String {
-        let chars: Vec<char> = line.chars().collect();
-        mask(&chars, &unparsed_line_cuts(&chars, path), 0).0
-    }
-
-    #[test]
-    fn unparsed_text_shows_only_keys_and_harmless_values() {
-        for (line, expected) in [
-            ("    grpc: 127.0.0.1:4317", "    grpc: 127.0.0.1:4317"),
-            ("  x: { endpoint: \"a:1\", tls: off", "  x: { endpoint: \"a:1\", tls: off"),
-            ("basic: { user: u, password: \"x y }", "basic: { user: u, password: \"(secret)}"),
-            ("auth: { 'earer: x }", "auth: { 'earer: (secret)}"),
-            ("timeout: 5s bearer: x", "timeout: (secret): (secret)"),
-            ("url: http://u:p@h/ # x", "url: (secret)"),
-            ("    grpc:\u{a0}127.0.0.1:4317", "    grpc:\u{a0}127.0.0.1:4317"),
-            ("bearer:\u{a0}x", "bearer:(secret)"),
-            ("bearer x", "(secret)"),
-            ("  - x", "  (secret)"),
-        ] {
-            assert_eq!(shown(line, false), expected);
-        }
-        assert_eq!(shown("send.loki.x={ url: 1, bearer: x", true), "send.loki.x={ url: 1, bearer: (secret)");
-        assert_eq!(shown("send.loki.x.bearer='x", true), "send.loki.x.bearer='(secret)");
-    }
 }

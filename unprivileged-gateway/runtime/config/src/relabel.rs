@@ -103,8 +103,8 @@ pub fn read_rules(name: &str, text: &str) -> Result<(Vec<Rule>, Rules), Findings
     let source = sources.add(Source::new(Layer::File, name, text));
     let mut findings = Vec::new();
     let tree = parse_value(text, source, &mut SizeLimit::default(), &mut findings);
-    sources.mark_parsed(source);
     let Some(tree) = tree else { return Err(Findings::new(findings, sources)) };
+    sources.mark_parsed(source);
     if !matches!(tree.value, Value::List(_)) {
         let finding = Finding::error("", Some(tree.place), "expected a list of relabelling rules");
         let help =

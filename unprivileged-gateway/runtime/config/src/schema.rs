@@ -252,8 +252,17 @@ pub(super) fn paths() -> Vec<String> {
     out
 }
 
+/// Returns whether the key occurs anywhere in the schema.
+pub(super) fn is_known_key(key: &str) -> bool {
+    harmless_by_key().contains_key(key)
+}
+
 /// Returns whether the key's value is a non-secret scalar wherever the key occurs in the schema.
 pub(super) fn is_harmless_key(key: &str) -> bool {
+    harmless_by_key().get(key) == Some(&true)
+}
+
+fn harmless_by_key() -> &'static BTreeMap<String, bool> {
     static HARMLESS: LazyLock<BTreeMap<String, bool>> = LazyLock::new(|| {
         fn collect(shape: &Schema, out: &mut BTreeMap<String, bool>) {
             match shape {
@@ -283,7 +292,7 @@ pub(super) fn is_harmless_key(key: &str) -> bool {
         collect(root(), &mut out);
         out
     });
-    HARMLESS.get(key).copied().unwrap_or(false)
+    &HARMLESS
 }
 
 /// Returns the schema for editors and Helm, as printed by `gateway config schema` and stored in

@@ -2,7 +2,7 @@
 
 use crate::PARAMETER_LABEL_PREFIX;
 use crate::mask::{may_hold_credential, secret_like, word_of};
-use crate::schema::{self, Field, Schema};
+use crate::schema::{self, Field, Form, Schema};
 use crate::source::{Place, Sources};
 use crate::suggest::nearest;
 use crate::yaml_tree::{Entry, Node, Value};
@@ -16,6 +16,8 @@ const PARAMETER_KEYS: [&str; 2] = ["params", "endpoint_params"];
 /// never hold a secret.
 pub(super) fn hide_secrets(node: &Node, shape: Option<&Schema>, sources: &mut Sources) {
     match (&node.value, shape) {
+        // Punctuation has turned a secret into a map or a list, whose keys are a part of it.
+        (Value::Map(_) | Value::List(_), Some(Schema::Text(Form::Secret))) => sources.hide(node.place),
         (Value::Map(entries), Some(Schema::Struct { fields, .. })) => {
             for entry in entries {
                 hide_in_struct(entry, fields, sources);

@@ -24,10 +24,11 @@ pub fn read_section<T: DeserializeOwned + Default + JsonSchema>(
     let mut findings = Vec::new();
     let mut size = SizeLimit::default();
     let tree = parse(text, source, &mut size, &mut findings);
+    let Some(tree) = tree else { return Err(Findings::new(findings, sources)) };
     sources.mark_parsed(source);
     let at = |path: &&&str| {
         let below = |node, key| crate::yaml_tree::Node::entry(node, key).map(|entry| &entry.node);
-        path.split('.').try_fold(tree.as_ref()?, below)
+        path.split('.').try_fold(&tree, below)
     };
     let Some((path, node)) = paths.iter().find_map(|path| Some((path, at(&path)?))) else {
         return if findings.is_empty() { Ok(T::default()) } else { Err(Findings::new(findings, sources)) };

@@ -34,8 +34,8 @@ impl<T: DeserializeOwned + JsonSchema> StrictYaml<T> {
         let source = sources.add(Source::new(Layer::File, name, text));
         let mut findings = Vec::new();
         let tree = parse(text, source, &mut SizeLimit::default(), &mut findings);
-        sources.mark_parsed(source);
         let Some(tree) = tree else { return Err(Findings::new(findings, sources)) };
+        sources.mark_parsed(source);
         if !matches!(tree.value, Value::Map(_)) {
             let finding = Finding::error("", Some(tree.place), format!("the file does not begin with `{first}:`"));
             findings.push(finding.help(format!("add `{first}:` at the top, and indent the rest below it")));

@@ -5,7 +5,7 @@
 //! trusted.
 
 use crate::source::Place;
-use granit_parser::{Event, Marker, Options, Parser, ScalarStyle};
+use granit_parser::{ErrorKind, Event, Marker, Options, Parser, ScalarStyle, ScanError, StructureStyle};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum nesting depth, which is several times what a configuration needs.
@@ -89,8 +89,16 @@ pub trait Dialect {
     fn on_further_document(&mut self, _at: Location) -> Result<(), Self::Error> {
         Ok(())
     }
-    fn on_tag(&mut self, _at: Location) {}
-    fn on_duplicate_key(&mut self, _key: &str, _at: Location, _first_line: usize) {}
+    fn on_tag(&mut self, _at: Location) -> Result<(), Self::Error> {
+        Ok(())
+    }
+    fn on_duplicate_key(&mut self, _key: &str, _at: Location, _first_line: usize) -> Result<(), Self::Error> {
+        Ok(())
+    }
+    /// Called for each entry of a map in braces.
+    fn on_flow_entry(&mut self, _entry: &Entry<Self::Scalar>) -> Result<(), Self::Error> {
+        Ok(())
+    }
 }
 
 /// Returns the root of each document. `source` becomes the [`Place::source`] of every position.
@@ -109,7 +117,7 @@ pub fn read<D: Dialect>(text: &str, source: usize, dialect: &mut D) -> Result<Ve
         match event {
             Ok((event, span)) => builder.handle(event, locate(span.start, span.end))?,
             Err(error) => {
-                let message = format!("this is not valid YAML: {}", error.info());
+                let message = format!("this is not valid YAML: {}", describe(&error));
                 return Err(builder.dialect.syntax_error(locate(*error.marker(), *error.marker()), &message));
             }
         }
@@ -117,11 +125,22 @@ pub fn read<D: Dialect>(text: &str, source: usize, dialect: &mut D) -> Result<Ve
     Ok(builder.roots)
 }
 
+/// Describes a syntax error without a character of the text, which could be a part of a secret.
+fn describe(error: &ScanError) -> String {
+    match error.kind() {
+        ErrorKind::UnexpectedCharacter { .. } => "unexpected character".to_owned(),
+        ErrorKind::MismatchedFlowCollectionEnd { .. } => "mismatched brackets".to_owned(),
+        ErrorKind::UnclosedFlowCollection { .. } => "unclosed bracket".to_owned(),
+        _ => error.info(),
+    }
+}
+
 /// A map or a list whose end has not been read.
 struct OpenCollection<S> {
     node: Node<S>,
     /// The parser's number for the anchor, or 0 without one.
     anchor: usize,
+    style: StructureStyle,
     /// The key that waits for its value.
     key: Option<(String, Location)>,
     /// The line of the first occurrence of each key.
@@ -141,7 +160,7 @@ impl<D: Dialect> Builder<'_, D> {
         | Event::MappingStart { tag: Some(_), .. }
         | Event::SequenceStart { tag: Some(_), .. } = &event
         {
-            self.dialect.on_tag(at);
+            self.dialect.on_tag(at)?;
         }
 
         match event {
@@ -157,11 +176,11 @@ impl<D: Dialect> Builder<'_, D> {
                     self.dialect.scalar(RawScalar { text: text.into_owned(), is_plain, is_null, is_key }, at)?;
                 self.finish(Node { at, content: Content::Scalar(scalar) }, anchor_id)?;
             }
-            Event::MappingStart { anchor_id, .. } => {
-                self.begin(Node { at, content: Content::Map(Vec::new()) }, anchor_id)
+            Event::MappingStart { anchor_id, style, .. } => {
+                self.begin(Node { at, content: Content::Map(Vec::new()) }, anchor_id, style)
             }
-            Event::SequenceStart { anchor_id, .. } => {
-                self.begin(Node { at, content: Content::List(Vec::new()) }, anchor_id)
+            Event::SequenceStart { anchor_id, style, .. } => {
+                self.begin(Node { at, content: Content::List(Vec::new()) }, anchor_id, style)
             }
             Event::MappingEnd { .. } | Event::SequenceEnd { .. } => self.close(at.place)?,
             Event::Alias { anchor_id, .. } => self.alias(anchor_id, at)?,
@@ -170,8 +189,8 @@ impl<D: Dialect> Builder<'_, D> {
         Ok(())
     }
 
-    fn begin(&mut self, node: Node<D::Scalar>, anchor: usize) {
-        self.open.push(OpenCollection { node, anchor, key: None, lines: BTreeMap::new() });
+    fn begin(&mut self, node: Node<D::Scalar>, anchor: usize, style: StructureStyle) {
+        self.open.push(OpenCollection { node, anchor, style, key: None, lines: BTreeMap::new() });
     }
 
     fn close(&mut self, end: Place) -> Result<(), D::Error> {
@@ -216,12 +235,15 @@ impl<D: Dialect> Builder<'_, D> {
             (Content::List(items), _) => items.push(node),
             (Content::Map(entries), Some((key, key_at))) => {
                 if let Some(first_line) = parent.lines.get(&key) {
-                    self.dialect.on_duplicate_key(&key, key_at, *first_line);
+                    self.dialect.on_duplicate_key(&key, key_at, *first_line)?;
                 } else {
                     parent.lines.insert(key.clone(), key_at.place.line);
                 }
-                // A duplicate is kept, because its secrets must be found and hidden.
-                entries.push(Entry { key, key_at, node });
+                let entry = Entry { key, key_at, node };
+                if parent.style == StructureStyle::Flow {
+                    self.dialect.on_flow_entry(&entry)?;
+                }
+                entries.push(entry);
             }
             _ => {
                 let Node { at, content } = node;

@@ -4,6 +4,7 @@
 //! run with `BULKHEAD_REGENERATE=1` and review the diff.
 
 mod messages;
+mod punctuation;
 mod reference;
 
 use config::{Config, FakeEnvironment, Layer, Loaded, Override, OverrideValue, Request, load};
@@ -397,7 +398,6 @@ fn no_secret_of_a_url_or_parameter_appears_in_an_excerpt() {
         job(&format!("oauth2: {{ token_url: 'http://a/?{MARKER}', endpoint_params: {{ p: {MARKER} }} }}")),
         job(&format!("relabel: [ {{ target_label: __param_t, replacement: {MARKER} }} ]")),
         format!("send: {{ loki: {{ a: {{ url: 'ftp://a/?t={MARKER}' }} }} }}"),
-        format!("send: {{ loki: {{ a: {{ url: 'http://a/?t={MARKER}' }}"),
         format!("url: http://u:{MARKER}@a/"),
         format!("nothing: {{}} # was http://a/?t={MARKER}"),
     ] {

@@ -4,9 +4,11 @@
 //! The *shape* of a value is the part of the schema that describes it.
 
 mod nulls;
+mod split_secret;
 mod values;
 
 pub(super) use nulls::check_nulls;
+pub(super) use split_secret::find_split_secret;
 pub(super) use values::check_values;
 
 use crate::mask::safe_key;

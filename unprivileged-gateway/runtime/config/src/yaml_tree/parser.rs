@@ -1,9 +1,11 @@
 //! Reads the YAML of a configuration, within limits on its number of values and its expanded size.
+//!
+//! The first error ends the parsing. Its message quotes only keys of the schema, because the rest may be secret.
 
 use super::{Entry, Node, Scalar, Value};
 use crate::finding::Finding;
-use crate::mask::safe_key;
 use crate::no_break_space;
+use crate::schema::is_known_key;
 use crate::size_limit::{NODE_BYTES, SizeLimit};
 use crate::source::Place;
 use crate::yaml_reader::{self, Content, Dialect, Location, RawScalar};
@@ -126,7 +128,7 @@ impl Dialect for Strict<'_> {
     }
 
     fn syntax_error(&mut self, at: Location, message: &str) -> Reported {
-        // Errors at the end of the text are moved to its last line, so that there is something to show.
+        // Errors at the end of the text are moved to its last line, which an editor can go to.
         let last = self.text.lines().count().max(1);
         let (line, column) = if at.place.line > last {
             (last, self.text.lines().last().map_or(0, |line| line.chars().count()))
@@ -151,13 +153,23 @@ impl Dialect for Strict<'_> {
         Err(self.error(at, "a second YAML document begins here", help))
     }
 
-    fn on_tag(&mut self, at: Location) {
-        self.error(at, "YAML tags are not supported", "remove the `!...` before the value");
+    fn on_tag(&mut self, at: Location) -> Result<(), Reported> {
+        let help = "remove the `!...` before the value, or put quotes around a value that begins with `!`";
+        Err(self.error(at, "YAML tags are not supported", help))
     }
 
-    fn on_duplicate_key(&mut self, key: &str, at: Location, first_line: usize) {
-        let help = format!("it is first set on line {first_line}; remove one of the two");
-        self.error(at, &format!("duplicate key `{}`", safe_key(key)), &help);
+    fn on_duplicate_key(&mut self, key: &str, at: Location, first_line: usize) -> Result<(), Reported> {
+        let message = if is_known_key(key) { format!("duplicate key `{key}`") } else { "duplicate key".to_owned() };
+        Err(self.error(at, &message, &format!("it is first set on line {first_line}; remove one of the two")))
+    }
+
+    /// In `{ password: ab,cd }`, YAML reads `cd` as a key without a value. Later checks would quote it.
+    fn on_flow_entry(&mut self, entry: &yaml_reader::Entry<Value>) -> Result<(), Reported> {
+        if !matches!(entry.node.content, Content::Scalar(Value::Null)) || is_known_key(&entry.key) {
+            return Ok(());
+        }
+        let help = "write `key: value`, or put quotes around a value that has a comma or a brace";
+        Err(self.error(entry.key_at, "this is read as a key without a value", help))
     }
 }
 

@@ -1,2 +1,1 @@
 receive: { otlp: !env {} }
-storage: &it { max: *it }

@@ -1,0 +1,1 @@
+storage: &it { max: *it }
