@@ -284,8 +284,15 @@ impl<'a> Loader<'a> {
             self.partial = true;
             return None;
         }
+        let name = source.name.clone();
         let source = self.sources.add(source);
-        let node = yaml_tree::parse(text, source, &mut self.size, &mut self.findings);
+        let mut node = yaml_tree::parse_document(text, source, &mut self.size, &mut self.findings);
+
+        // A truncated file would otherwise turn off all that it had configured, also if it is one of several.
+        if node.take_if(|node| matches!(node.value, Value::Null | Value::Removed)).is_some() {
+            let finding = Finding::error("", None, format!("{name} is empty, or has only comments"));
+            self.findings.push(finding.help("restore its content, or write `{}` if it is meant to set nothing"));
+        }
         self.finish(node, source)
     }
 

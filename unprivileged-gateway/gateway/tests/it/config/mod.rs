@@ -363,6 +363,26 @@ send:
 }
 
 #[test]
+fn an_empty_file_is_refused_alone_or_among_others_unless_it_says_so() -> Test {
+    for empty in ["", " \n\n", "# The gateway.\n", "---\n", "\u{feff}", "\0\0\0"] {
+        for (texts, name) in [(&[empty][..], "0.yaml"), (&[SMALL, empty], "1.yaml"), (&[empty, SMALL], "0.yaml")] {
+            let shown = load_texts(texts, Vec::new()).err().map(|error| error.to_string()).unwrap_or_default();
+            assert!(shown.contains(name) && shown.contains("1 error;"), "{texts:?}: {shown}");
+        }
+    }
+
+    let dir = tempfile::tempdir()?;
+    let request = Request { files: vec![dir.path().to_owned()], ..Request::default() };
+    std::fs::write(dir.path().join("a.yaml"), SMALL)?;
+    std::fs::write(dir.path().join("b.yaml"), "")?;
+    assert!(load(&request, &environment()).is_err_and(|error| error.to_string().contains("b.yaml is empty")));
+    std::fs::write(dir.path().join("b.yaml"), "{}")?;
+    assert!(load(&request, &environment())?.config.receive.otlp.is_some());
+    load_texts(&["{}"], Vec::new())?;
+    Ok(())
+}
+
+#[test]
 fn no_secret_appears_in_anything_that_is_shown() -> Test {
     let loaded = load_texts(
         &[&with_secrets()],

@@ -4,7 +4,7 @@
 
 mod parser;
 
-pub(super) use parser::{parse, parse_value};
+pub(super) use parser::{parse, parse_document, parse_value};
 
 use crate::source::Place;
 use std::collections::BTreeMap;

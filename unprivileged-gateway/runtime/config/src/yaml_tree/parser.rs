@@ -20,6 +20,18 @@ const KEY_CHARS_MAX: usize = 1024;
 
 /// Parses a whole text; an empty one is an empty map.
 pub(crate) fn parse(text: &str, source: usize, size: &mut SizeLimit, findings: &mut Vec<Finding>) -> Option<Node> {
+    let node = parse_document(text, source, size, findings)?;
+    let value = if matches!(node.value, Value::Null | Value::Removed) { Value::Map(Vec::new()) } else { node.value };
+    Some(Node { place: node.place, value })
+}
+
+/// Parses a whole text; an empty one gives [`Value::Null`].
+pub(crate) fn parse_document(
+    text: &str,
+    source: usize,
+    size: &mut SizeLimit,
+    findings: &mut Vec<Finding>,
+) -> Option<Node> {
     if let Some(at) = no_break_space::find(text) {
         let line = text[..at].split('\n').count();
         let column = text[..at].chars().rev().take_while(|c| *c != '\n').count();
@@ -27,9 +39,7 @@ pub(crate) fn parse(text: &str, source: usize, size: &mut SizeLimit, findings: &
         findings.push(Finding::error("", Some(place), no_break_space::MESSAGE).help(no_break_space::HELP));
         return None;
     }
-    let node = parse_value(text, source, size, findings)?;
-    let value = if matches!(node.value, Value::Null | Value::Removed) { Value::Map(Vec::new()) } else { node.value };
-    Some(Node { place: node.place, value })
+    parse_value(text, source, size, findings)
 }
 
 /// Parses one value. An empty text gives [`Value::Null`].
