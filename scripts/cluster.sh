@@ -25,6 +25,7 @@ export BULKHEAD_PROMETHEUS
 provide_for roles BULKHEAD_PROMETHEUS_BIN prometheus_3 prometheus
 if [ -z "$kubeconfig_path" ]; then
     provide_for aks BULKHEAD_NGINX_BIN unpacked nginx usr/sbin/nginx
+    provide_for tokens BULKHEAD_NGINX_BIN unpacked nginx usr/sbin/nginx
     provide_for tail-sampling BULKHEAD_JAEGER_BIN jaeger
     provide_for collector-tiers BULKHEAD_JAEGER_BIN jaeger
     provide_for collector-tiers BULKHEAD_OTELCOL_TAILSAMPLING_BIN otelcol otelcol-tailsampling

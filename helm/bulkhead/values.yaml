@@ -72,8 +72,8 @@ workloadIdentity:
   # -- The identity's tenant ID, if it differs from the cluster's.
   tenantId: ""
 
-# -- An existing Secret with the keys `cluster-key` (at least 16 characters, shared by all gateway pods) and
-# `page-token` (the web UI's token). If empty, Helm generates a Secret once, provided that it has access to the cluster.
+# -- An existing Secret with the [keys](#secrets) `cluster-key` (at least 16 characters), `page-token`, `fleet-key` (at
+# least 32) and `hash-key`. If empty, Helm generates a Secret once, provided that it has access to the cluster.
 existingSecret: ""
 
 gateway:
@@ -328,7 +328,7 @@ collector:
   # @schema { items: { type: string, minLength: 1 } }
   secrets: []
   # -- Report each node's state to the gateway pods, which show it on the web UI's Cluster page. `auto` does so if
-  # the chart has a token, unless you set the gateway's `http.auth` or `http.tls`, or the collector pod's `fleet`.
+  # the chart has a Secret, unless you set the gateway's `http.auth` or `http.tls`, or the collector pod's `fleet`.
   # @schema { type: [ string, boolean ], enum: [ auto, true, false ] }
   reportToGateway: auto
   # -- Let the users of the gateway pods search and release each node's records. Requires `reportToGateway`.

@@ -28,6 +28,7 @@ from functools import cache, partial
 
 import helm_python as helm
 import kubernetes_validate
+import hiding
 import lookup
 import rules
 import yaml
@@ -474,6 +475,8 @@ def other_checks(chart):
     return [
         ("rules and dashboards become objects", missing_objects),
         ("lookups create the key once", partial(lookup.problems, *installed)),
+        ("both workloads hide the same", partial(hiding.wrong_stages, *installed)),
+        ("collector pods get no token", partial(hiding.wrong_keys_of_collectors, *installed)),
         ("the notes say if no alert is installed", partial(lookup.wrong_notes_on_alerts, *installed)),
         ("a Service leaves a name to its owner", partial(lookup.wrong_service_names, *installed)),
         ("the namespace of kube-prometheus-stack is trusted", partial(lookup.wrong_trusted_namespaces, *installed)),

@@ -457,7 +457,7 @@ def every_file_of_the_configuration_is_mounted(objects):
 
 def secret_mounts(objects):
     for _, t in pods(objects):
-        secrets = {v["name"] for v in t["spec"].get("volumes", []) if "secret" in v}
+        secrets = {v["name"] for v in t["spec"].get("volumes", []) if "secret" in v or v["name"] == "keys"}
         yield from (m for c in containers(t) for m in c.get("volumeMounts", []) if m["name"] in secrets)
 
 

@@ -21,7 +21,7 @@ services.bulkhead.enable = true;
 
 `settings` holds [the gateway's configuration](configuration.md). You can also set keys that are not listed here.
 
-The web UI is at `http://127.0.0.1:12345/?token=TOKEN`; `sudo cat /var/lib/bulkhead/token` prints the token.
+The web UI is at `http://127.0.0.1:12345/#token=TOKEN`; `sudo cat /var/lib/bulkhead/token` prints the token.
 """
 TEXT = """
 let

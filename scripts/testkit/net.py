@@ -16,8 +16,8 @@ Json = Any
 Headers = Mapping[str, str] | None
 
 JSON_TYPE = {"Content-Type": "application/json"}
-# The environment's proxy is ignored. Cookies are needed to follow the redirect of the web UI's URL with a token.
-OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPCookieProcessor())
+# The environment's proxy is ignored.
+OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 # These ports are below the kernel's ephemeral range, so no outgoing connection or listener on port 0 takes one. The
 # crate `testkit` uses the same blocks and claims.
 PORTS = range(20_000, 32_768)

@@ -11,13 +11,14 @@ precedence. They are detected with `hasKey`, because the merge functions treat `
 {{- include "bulkhead.removeNulls" $config -}}
 {{- $workload := dict "root" $root "component" .component "config" $config -}}
 {{- include "bulkhead.addRecommended" $workload -}}
+{{- include "bulkhead.addHidingStages" $workload -}}
 {{- $hasEdges := include "bulkhead.edgeSecret" $root -}}
 {{- $http := $config.http | default dict -}}
 {{- if not (hasKey $http "auth") -}}
-{{- /* Without a Secret the web UI is inaccessible, because this token exists only on the volume. */ -}}
-{{- $token := ternary "/etc/bulkhead/secret/page-token" "/var/lib/bulkhead/token" (ne (include "bulkhead.secret" $root) "") -}}
+{{- /* A collector pod, and any pod without a Secret, has a token of its own, which exists only on its volume. */ -}}
+{{- $token := ternary "/etc/bulkhead/secret/page-token" "/var/lib/bulkhead/token" (and $gateway (ne (include "bulkhead.secret" $root) "")) -}}
 {{- $_ := set $http "auth" (dict "bearer_file" $token) -}}
-{{- /* NOTES.txt warns that this token is sent without TLS, so each pod need not log the same warning. */ -}}
+{{- /* No pod sends this token, and a port-forward is encrypted. */ -}}
 {{- if not (or (hasKey $http "tls") (hasKey $http "allow_cleartext")) }}{{ $_ := set $http "allow_cleartext" true }}{{ end -}}
 {{- end -}}
 {{- if and $hasEdges (not $gateway) }}{{ include "bulkhead.leaveToReplicas" $workload }}{{ end -}}
@@ -59,6 +60,7 @@ precedence. They are detected with `hasKey`, because the merge functions treat `
 {{- if $gateway -}}
 {{- if not (hasKey $node "name") }}{{ $_ := set $node "name" "${POD_NAME}" }}{{ end -}}
 {{- if $root.Values.gateway.readToken }}{{ $_ := set $http "read_token_file" "/etc/bulkhead/secret/read-token" }}{{ end -}}
+{{- if and (include "bulkhead.collectorsReport" $root) (not (hasKey $http "fleet_key_file")) }}{{ $_ := set $http "fleet_key_file" "/etc/bulkhead/secret/fleet-key" }}{{ end -}}
 {{- if not (contains "shutdown_delay" (toJson $overHttp)) -}}
 {{- /* A Service sends requests to a terminating pod until every kube-proxy has updated its rules. */ -}}
 {{- range $overHttp }}{{ $_ := set . "shutdown_delay" "5s" }}{{ end -}}
@@ -110,7 +112,8 @@ precedence. They are detected with `hasKey`, because the merge functions treat `
 {{- $gatewayHttp := $root.Values.gateway.config.http -}}
 {{- $scheme := ternary "http" "https" (empty $gatewayHttp.tls) -}}
 {{- $url := printf "%s://%s:%s" $scheme (include "bulkhead.replicasHost" $root) (include "bulkhead.port" $gatewayHttp.listen) -}}
-{{- $fleet := merge ($config.fleet | default dict) (dict "url" $url "bearer_file" "/etc/bulkhead/secret/page-token") -}}
+{{- $fleet := merge ($config.fleet | default dict) (dict "url" $url) -}}
+{{- if not (or $fleet.key_file $fleet.bearer_file) }}{{ $_ := set $fleet "key_file" "/etc/bulkhead/secret/fleet-key" }}{{ end -}}
 {{- $allowed := and (ne (toString $root.Values.collector.allowQueries) "false") (eq $fleet.url $url) -}}
 {{- if and $allowed (not (hasKey $fleet "allow_queries")) }}{{ $_ := set $fleet "allow_queries" true }}{{ end -}}
 {{- $_ := set $config "fleet" $fleet -}}

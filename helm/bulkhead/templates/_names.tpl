@@ -103,6 +103,13 @@ result is empty. Access is tested by looking up kube-system, which exists in eve
 {{- end -}}
 {{- end -}}
 
+{{/* Returns the name of the Secret with the keys that an `existingSecret` may omit, if Helm can keep them. */}}
+{{- define "bulkhead.generatedSecret" -}}
+{{- if and .Values.existingSecret (lookup "v1" "Namespace" "" "kube-system") -}}
+{{- include "bulkhead.fullname" . }}-generated
+{{- end -}}
+{{- end -}}
+
 {{/* Returns "true" if the collectors report to the gateway replicas, and nothing otherwise. */}}
 {{- define "bulkhead.collectorsReport" -}}
 {{- $http := .Values.gateway.config.http | default dict -}}

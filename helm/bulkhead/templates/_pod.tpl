@@ -163,13 +163,20 @@ livenessProbe:
 {{ include "bulkhead.configVolume" . }}
 {{- with include "bulkhead.secret" .root }}
 - name: keys
-  secret:
-    secretName: {{ . }}
+  projected:
     defaultMode: 0440
-    {{- if ne $.component "gateway" }}
-    # The collector does not get the cluster's key.
-    items: [ { key: page-token, path: page-token } ]
-    {{- end }}
+    # A key of a later source replaces that of an earlier one.
+    sources:
+      {{- with include "bulkhead.generatedSecret" $.root }}
+      - secret: { name: {{ . }} }
+      {{- end }}
+      - secret:
+          name: {{ . }}
+          {{- if ne $.component "gateway" }}
+          # A collector pod gets neither a token nor the cluster's key, and delivers without these two.
+          items: [ { key: fleet-key, path: fleet-key }, { key: hash-key, path: hash-key } ]
+          optional: true
+          {{- end }}
 {{- end }}
 {{- with include "bulkhead.edgeSecret" .root }}
 - name: edge

@@ -95,7 +95,7 @@
 {{- end -}}
 {{- $clustered := include "bulkhead.clustered" . -}}
 {{- if and $clustered (not (include "bulkhead.secret" .)) -}}
-{{- fail (printf "gateway.cluster is enabled but has no key. Without access to the cluster, a generated key would change at every rendering. Run `kubectl -n %s create secret generic bulkhead-keys --from-literal=cluster-key=$(openssl rand -hex 32) --from-literal=page-token=$(openssl rand -hex 32)` and set existingSecret=bulkhead-keys" .Release.Namespace) -}}
+{{- fail (printf "gateway.cluster is enabled but has no key. Without access to the cluster, a generated key would change at every rendering. Run `kubectl -n %s create secret generic bulkhead-keys --from-literal=cluster-key=$(openssl rand -hex 32) --from-literal=page-token=$(openssl rand -hex 32) --from-literal=fleet-key=$(openssl rand -hex 32) --from-literal=hash-key=$(openssl rand -hex 32)` and set existingSecret=bulkhead-keys" .Release.Namespace) -}}
 {{- end -}}
 {{- if hasKey ($config.cluster | default dict) "enabled" -}}
 {{- fail "gateway.config.cluster.enabled is not supported, because the Service and the NetworkPolicy depend on it too: use gateway.cluster.enabled" -}}
@@ -233,7 +233,7 @@
 {{- end -}}
 {{- end -}}
 {{- if and (eq (toString $values.reportToGateway) "true") (not (and .Values.gateway.enabled (include "bulkhead.secret" .))) -}}
-{{- fail "collector.reportToGateway needs the gateway of this release and its token: set gateway.enabled and existingSecret, or configure another gateway in collector.config.fleet" -}}
+{{- fail "collector.reportToGateway needs the gateway of this release and a key: set gateway.enabled and existingSecret, or configure another gateway in collector.config.fleet" -}}
 {{- end -}}
 {{- end -}}
 

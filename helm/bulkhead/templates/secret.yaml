@@ -1,6 +1,6 @@
 {{- /* The values are generated once and then reused, so an upgrade does not change them. */ -}}
-{{- if and (not .Values.existingSecret) (include "bulkhead.secret" .) }}
-{{- $name := include "bulkhead.secret" . }}
+{{- $name := include (ternary "bulkhead.secret" "bulkhead.generatedSecret" (not .Values.existingSecret)) . }}
+{{- if $name }}
 {{- $old := (lookup "v1" "Secret" .Release.Namespace $name).data | default dict }}
 apiVersion: v1
 kind: Secret
@@ -10,10 +10,14 @@ metadata:
   labels:  {{- include "bulkhead.labels" (dict "root" . "component" "gateway") | nindent 4 }}
 type: Opaque
 data:
+  fleet-key: {{ get $old "fleet-key" | default (randAlphaNum 48 | b64enc) }}
+  hash-key: {{ get $old "hash-key" | default (randAlphaNum 48 | b64enc) }}
+  {{- if not .Values.existingSecret }}
   cluster-key: {{ get $old "cluster-key" | default (randAlphaNum 48 | b64enc) }}
   page-token: {{ get $old "page-token" | default (randAlphaNum 32 | b64enc) }}
   {{- if .Values.gateway.readToken }}
   read-token: {{ get $old "read-token" | default (randAlphaNum 32 | b64enc) }}
+  {{- end }}
   {{- end }}
 {{- end }}
 {{- if and (include "bulkhead.edgeSecret" .) (not .Values.collector.edgeSecret) }}

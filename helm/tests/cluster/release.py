@@ -157,8 +157,9 @@ class Release:
         return json.loads(self.get(pod, path))
 
     def token(self) -> str:
-        volumes = next(iter((self.pods() or self.pods("collector")).values()))["spec"]["volumes"]
-        secret = next(volume["secret"]["secretName"] for volume in volumes if volume["name"] == "keys")
+        containers = next(iter((self.pods() or self.pods("collector")).values()))["spec"]["containers"]
+        variables = [variable for container in containers for variable in container.get("env", [])]
+        secret = next((it["value"] for it in variables if it["name"] == "TOKEN_SECRET"), "bulkhead-keys")
         return base64.b64decode(self.trial.get("Secret", secret)["data"]["page-token"]).decode()
 
     def get(self, pod: str, path: str) -> str:

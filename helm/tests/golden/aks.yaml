@@ -6,8 +6,7 @@ Applications send OTLP to
 
 To open the web UI:
     kubectl -n telemetry port-forward svc/bulkhead-ui 12345:http-metrics
-    echo "http://localhost:12345/?token=$(kubectl -n telemetry get secret bulkhead-keys -o jsonpath='{.data.page-token}' | base64 -d)"
-Within the cluster, this token is sent without TLS until you set gateway.config.http.tls.
+    echo "http://localhost:12345/#token=$(kubectl -n telemetry get secret bulkhead-keys -o jsonpath='{.data.page-token}' | base64 -d)"
 
 To list what is not collected or delivered:
     kubectl -n telemetry exec svc/bulkhead-ui -- gateway problems
@@ -62,6 +61,7 @@ data:
       allow_cleartext: true
       auth:
         bearer_file: /etc/bulkhead/secret/page-token
+      fleet_key_file: /etc/bulkhead/secret/fleet-key
       hosts:
       - bulkhead-ui
       - bulkhead-ui.telemetry
@@ -158,12 +158,12 @@ data:
   collector.yaml: |
     fleet:
       allow_queries: true
-      bearer_file: /etc/bulkhead/secret/page-token
+      key_file: /etc/bulkhead/secret/fleet-key
       url: http://bulkhead-cluster.telemetry.svc:12345
     http:
       allow_cleartext: true
       auth:
-        bearer_file: /etc/bulkhead/secret/page-token
+        bearer_file: /var/lib/bulkhead/token
       listen: 0.0.0.0:12345
     kubernetes:
       metadata:
@@ -330,12 +330,12 @@ data:
   10-chart.yaml: |
     fleet:
       allow_queries: true
-      bearer_file: /etc/bulkhead/secret/page-token
+      key_file: /etc/bulkhead/secret/fleet-key
       url: http://bulkhead-cluster.telemetry.svc:12345
     http:
       allow_cleartext: true
       auth:
-        bearer_file: /etc/bulkhead/secret/page-token
+        bearer_file: /var/lib/bulkhead/token
       listen: 0.0.0.0:12345
     kubernetes:
       metadata:
@@ -478,7 +478,7 @@ spec:
         helm.sh/chart: bulkhead-0.7.0
         azure.workload.identity/use: "true"
       annotations:
-        checksum/config: 97e88a85b7ad2197150acffbc024dd6a29d62441d6fe3e72a83dd46690a6ef1a
+        checksum/config: a377ab306185779664b23c0c429fdbacdd8f440f65d372250f381a2f50000cd1
         azure.workload.identity/skip-containers: prepare;probe
         bulkhead/forwarder: "true"
     spec:
@@ -635,11 +635,15 @@ spec:
             sources:
               - configMap: { name: bulkhead-collector }
         - name: keys
-          secret:
-            secretName: bulkhead-keys
+          projected:
             defaultMode: 0440
-            # The collector does not get the cluster's key.
-            items: [ { key: page-token, path: page-token } ]
+            # A key of a later source replaces that of an earlier one.
+            sources:
+              - secret:
+                  name: bulkhead-keys
+                  # A collector pod gets neither a token nor the cluster's key, and delivers without these two.
+                  items: [ { key: fleet-key, path: fleet-key }, { key: hash-key, path: hash-key } ]
+                  optional: true
         - name: secret-loki
           secret: { secretName: loki, defaultMode: 0440 }
 ---
@@ -747,6 +751,7 @@ data:
       allow_cleartext: true
       auth:
         bearer_file: /etc/bulkhead/secret/page-token
+      fleet_key_file: /etc/bulkhead/secret/fleet-key
       hosts:
       - bulkhead-ui
       - bulkhead-ui.telemetry
@@ -1105,7 +1110,7 @@ spec:
         helm.sh/chart: bulkhead-0.7.0
         azure.workload.identity/use: "true"
       annotations:
-        checksum/config: 8d2e8b13cdeaf3af1f9cc46e146536787645096a6019bc45cab6b0e522bbc284
+        checksum/config: 1ab9da47562555adeab299c26d5f91b20ede2b289bd8b53c8251b2a594c7df82
         bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead
@@ -1194,9 +1199,12 @@ spec:
             sources:
               - configMap: { name: bulkhead }
         - name: keys
-          secret:
-            secretName: bulkhead-keys
+          projected:
             defaultMode: 0440
+            # A key of a later source replaces that of an earlier one.
+            sources:
+              - secret:
+                  name: bulkhead-keys
         - name: secret-loki
           secret: { secretName: loki, defaultMode: 0440 }
 ---

@@ -30,7 +30,7 @@ data:
     http:
       allow_cleartext: true
       auth:
-        bearer_file: /etc/bulkhead/secret/page-token
+        bearer_file: /var/lib/bulkhead/token
       listen: 0.0.0.0:12345
     kubernetes:
       node: ${K8S_NODE_NAME}
@@ -162,7 +162,7 @@ data:
     http:
       allow_cleartext: true
       auth:
-        bearer_file: /etc/bulkhead/secret/page-token
+        bearer_file: /var/lib/bulkhead/token
       listen: 0.0.0.0:12345
     kubernetes:
       node: ${K8S_NODE_NAME}
@@ -290,7 +290,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.7.0
       annotations:
-        checksum/config: 12ef5fa250da43cb230ecddb630992dd034c462dea24d6b70b088290d6027ee9
+        checksum/config: 33684194cbff13b799ecd360e0c85aa97f863e8f0f0fe35562387c710e3a3c30
         bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead-collector
@@ -445,11 +445,15 @@ spec:
             sources:
               - configMap: { name: bulkhead-collector }
         - name: keys
-          secret:
-            secretName: bulkhead-keys
+          projected:
             defaultMode: 0440
-            # The collector does not get the cluster's key.
-            items: [ { key: page-token, path: page-token } ]
+            # A key of a later source replaces that of an earlier one.
+            sources:
+              - secret:
+                  name: bulkhead-keys
+                  # A collector pod gets neither a token nor the cluster's key, and delivers without these two.
+                  items: [ { key: fleet-key, path: fleet-key }, { key: hash-key, path: hash-key } ]
+                  optional: true
 ---
 # templates/monitoring.yaml
 ---

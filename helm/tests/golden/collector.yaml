@@ -34,7 +34,7 @@ data:
     http:
       allow_cleartext: true
       auth:
-        bearer_file: /etc/bulkhead/secret/page-token
+        bearer_file: /var/lib/bulkhead/token
       listen: 0.0.0.0:12345
     kubernetes:
       node: ${K8S_NODE_NAME}
@@ -159,7 +159,7 @@ data:
     http:
       allow_cleartext: true
       auth:
-        bearer_file: /etc/bulkhead/secret/page-token
+        bearer_file: /var/lib/bulkhead/token
       listen: 0.0.0.0:12345
     kubernetes:
       node: ${K8S_NODE_NAME}
@@ -280,7 +280,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.7.0
       annotations:
-        checksum/config: 88f23ad564d200ab35c3a372d249b83727864e840323b6f78dbbc8fc02da79f0
+        checksum/config: 8da062851abd95091ebe684e5d511c6e34efaf7831e1dc999f6b37664e6152eb
         bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead-collector
@@ -435,8 +435,12 @@ spec:
             sources:
               - configMap: { name: bulkhead-collector }
         - name: keys
-          secret:
-            secretName: bulkhead-keys
+          projected:
             defaultMode: 0440
-            # The collector does not get the cluster's key.
-            items: [ { key: page-token, path: page-token } ]
+            # A key of a later source replaces that of an earlier one.
+            sources:
+              - secret:
+                  name: bulkhead-keys
+                  # A collector pod gets neither a token nor the cluster's key, and delivers without these two.
+                  items: [ { key: fleet-key, path: fleet-key }, { key: hash-key, path: hash-key } ]
+                  optional: true

@@ -6,8 +6,8 @@ Applications send OTLP to
 
 To open the web UI:
     kubectl -n telemetry port-forward svc/bulkhead 12345:http-metrics
-The web UI is not accessible, because its token exists only on the volume. Create a Secret with the keys cluster-key and
-page-token, and set existingSecret to its name.
+The web UI is not accessible, because its token exists only on the volume. Create a Secret with the keys cluster-key,
+page-token, fleet-key and hash-key, and set existingSecret to its name.
 
 To list what is not collected or delivered:
     kubectl -n telemetry exec svc/bulkhead -- gateway problems

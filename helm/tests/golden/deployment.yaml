@@ -6,8 +6,7 @@ Applications send OTLP to
 
 To open the web UI:
     kubectl -n telemetry port-forward svc/bulkhead 12345:http-metrics
-    echo "http://localhost:12345/?token=$(kubectl -n telemetry get secret bulkhead-keys -o jsonpath='{.data.page-token}' | base64 -d)"
-Within the cluster, this token is sent without TLS until you set gateway.config.http.tls.
+    echo "http://localhost:12345/#token=$(kubectl -n telemetry get secret bulkhead-keys -o jsonpath='{.data.page-token}' | base64 -d)"
 
 To list what is not collected or delivered:
     kubectl -n telemetry exec svc/bulkhead -- gateway problems
@@ -594,9 +593,12 @@ spec:
             sources:
               - configMap: { name: bulkhead }
         - name: keys
-          secret:
-            secretName: bulkhead-keys
+          projected:
             defaultMode: 0440
+            # A key of a later source replaces that of an earlier one.
+            sources:
+              - secret:
+                  name: bulkhead-keys
         - name: storage
           ephemeral:
             volumeClaimTemplate:

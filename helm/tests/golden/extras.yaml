@@ -8,7 +8,7 @@ Prometheus writes to
 
 To open the web UI:
     kubectl -n telemetry port-forward svc/bulkhead 12345:http-metrics
-    echo "http://localhost:12345/?token=$(kubectl -n telemetry get secret bulkhead-keys -o jsonpath='{.data.page-token}' | base64 -d)"
+    echo "http://localhost:12345/#token=$(kubectl -n telemetry get secret bulkhead-keys -o jsonpath='{.data.page-token}' | base64 -d)"
 
 To list what is not collected or delivered:
     kubectl -n telemetry exec svc/bulkhead -- gateway problems
@@ -96,7 +96,7 @@ data:
     http:
       allow_cleartext: true
       auth:
-        bearer_file: /etc/bulkhead/secret/page-token
+        bearer_file: /var/lib/bulkhead/token
       listen: 0.0.0.0:12345
     kubernetes:
       node: ${K8S_NODE_NAME}
@@ -252,7 +252,7 @@ data:
     http:
       allow_cleartext: true
       auth:
-        bearer_file: /etc/bulkhead/secret/page-token
+        bearer_file: /var/lib/bulkhead/token
       listen: 0.0.0.0:12345
     kubernetes:
       node: ${K8S_NODE_NAME}
@@ -412,7 +412,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.7.0
       annotations:
-        checksum/config: 44771e9010881e3a184f013d6e40cab63ee9dfd34c620ce42669d99dc5766606
+        checksum/config: 8ccb46989b086609c338f76721a0ab1a66b555384d0de214dfc4be5d31a1c70f
         bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead-collector
@@ -588,11 +588,15 @@ spec:
             sources:
               - configMap: { name: bulkhead-collector }
         - name: keys
-          secret:
-            secretName: bulkhead-keys
+          projected:
             defaultMode: 0440
-            # The collector does not get the cluster's key.
-            items: [ { key: page-token, path: page-token } ]
+            # A key of a later source replaces that of an earlier one.
+            sources:
+              - secret:
+                  name: bulkhead-keys
+                  # A collector pod gets neither a token nor the cluster's key, and delivers without these two.
+                  items: [ { key: fleet-key, path: fleet-key }, { key: hash-key, path: hash-key } ]
+                  optional: true
         - hostPath:
             path: /var/log/azure
             type: DirectoryOrCreate
@@ -1022,9 +1026,12 @@ spec:
             sources:
               - configMap: { name: bulkhead }
         - name: keys
-          secret:
-            secretName: bulkhead-keys
+          projected:
             defaultMode: 0440
+            # A key of a later source replaces that of an earlier one.
+            sources:
+              - secret:
+                  name: bulkhead-keys
         - name: secret-ui-tls
           secret: { secretName: ui-tls, defaultMode: 0440 }
 ---

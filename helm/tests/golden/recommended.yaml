@@ -6,8 +6,7 @@ Applications send OTLP to
 
 To open the web UI:
     kubectl -n telemetry port-forward svc/bulkhead 12345:http-metrics
-    echo "http://localhost:12345/?token=$(kubectl -n telemetry get secret bulkhead-keys -o jsonpath='{.data.page-token}' | base64 -d)"
-Within the cluster, this token is sent without TLS until you set gateway.config.http.tls.
+    echo "http://localhost:12345/#token=$(kubectl -n telemetry get secret bulkhead-keys -o jsonpath='{.data.page-token}' | base64 -d)"
 
 To list what is not collected or delivered:
     kubectl -n telemetry exec svc/bulkhead -- gateway problems
@@ -56,6 +55,7 @@ data:
       allow_cleartext: true
       auth:
         bearer_file: /etc/bulkhead/secret/page-token
+      fleet_key_file: /etc/bulkhead/secret/fleet-key
       hosts:
       - bulkhead
       - bulkhead.telemetry
@@ -166,12 +166,12 @@ data:
   collector.yaml: |
     fleet:
       allow_queries: true
-      bearer_file: /etc/bulkhead/secret/page-token
+      key_file: /etc/bulkhead/secret/fleet-key
       url: http://bulkhead-cluster.telemetry.svc:12345
     http:
       allow_cleartext: true
       auth:
-        bearer_file: /etc/bulkhead/secret/page-token
+        bearer_file: /var/lib/bulkhead/token
       listen: 0.0.0.0:12345
     kubernetes:
       always_wait_for_pods: true
@@ -329,12 +329,12 @@ data:
   10-chart.yaml: |
     fleet:
       allow_queries: true
-      bearer_file: /etc/bulkhead/secret/page-token
+      key_file: /etc/bulkhead/secret/fleet-key
       url: http://bulkhead-cluster.telemetry.svc:12345
     http:
       allow_cleartext: true
       auth:
-        bearer_file: /etc/bulkhead/secret/page-token
+        bearer_file: /var/lib/bulkhead/token
       listen: 0.0.0.0:12345
     kubernetes:
       always_wait_for_pods: true
@@ -470,7 +470,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.7.0
       annotations:
-        checksum/config: ccd6783000a08bae811c7687053385da763716456399d8f5a0655ad8343aae8a
+        checksum/config: 74742a90b514f122c5fdbf0686115fa97facfa47387e3e3d11939d50e4545d1d
         bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead-collector
@@ -626,11 +626,15 @@ spec:
             sources:
               - configMap: { name: bulkhead-collector }
         - name: keys
-          secret:
-            secretName: bulkhead-keys
+          projected:
             defaultMode: 0440
-            # The collector does not get the cluster's key.
-            items: [ { key: page-token, path: page-token } ]
+            # A key of a later source replaces that of an earlier one.
+            sources:
+              - secret:
+                  name: bulkhead-keys
+                  # A collector pod gets neither a token nor the cluster's key, and delivers without these two.
+                  items: [ { key: fleet-key, path: fleet-key }, { key: hash-key, path: hash-key } ]
+                  optional: true
         - name: edge
           secret: { secretName: bulkhead-edge-tls, defaultMode: 0440 }
 ---
@@ -823,6 +827,7 @@ data:
       allow_cleartext: true
       auth:
         bearer_file: /etc/bulkhead/secret/page-token
+      fleet_key_file: /etc/bulkhead/secret/fleet-key
       hosts:
       - bulkhead
       - bulkhead.telemetry
@@ -1127,7 +1132,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.7.0
       annotations:
-        checksum/config: a1117591a54247f2ee2e0c9474cbd27b8b85b0040ff1e50b7661a8692e84ae06
+        checksum/config: d0862ad407b0ad59ec09e43c9b417468c1ee3b979816e6fa016dc346d357d8a3
         bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead
@@ -1220,8 +1225,11 @@ spec:
             sources:
               - configMap: { name: bulkhead }
         - name: keys
-          secret:
-            secretName: bulkhead-keys
+          projected:
             defaultMode: 0440
+            # A key of a later source replaces that of an earlier one.
+            sources:
+              - secret:
+                  name: bulkhead-keys
         - name: edge
           secret: { secretName: bulkhead-edge-tls, defaultMode: 0440 }

@@ -6,8 +6,7 @@ Applications send OTLP to
 
 To open the web UI:
     kubectl -n telemetry port-forward svc/bulkhead 12345:http-metrics
-    echo "http://localhost:12345/?token=$(kubectl -n telemetry get secret bulkhead-keys -o jsonpath='{.data.page-token}' | base64 -d)"
-Within the cluster, this token is sent without TLS until you set gateway.config.http.tls.
+    echo "http://localhost:12345/#token=$(kubectl -n telemetry get secret bulkhead-keys -o jsonpath='{.data.page-token}' | base64 -d)"
 
 To list what is not collected or delivered:
     kubectl -n telemetry exec svc/bulkhead -- gateway problems
@@ -55,6 +54,7 @@ data:
       allow_cleartext: true
       auth:
         bearer_file: /etc/bulkhead/secret/page-token
+      fleet_key_file: /etc/bulkhead/secret/fleet-key
       hosts:
       - bulkhead
       - bulkhead.telemetry
@@ -115,12 +115,12 @@ data:
   collector.yaml: |
     fleet:
       allow_queries: true
-      bearer_file: /etc/bulkhead/secret/page-token
+      key_file: /etc/bulkhead/secret/fleet-key
       url: http://bulkhead-cluster.telemetry.svc:12345
     http:
       allow_cleartext: true
       auth:
-        bearer_file: /etc/bulkhead/secret/page-token
+        bearer_file: /var/lib/bulkhead/token
       listen: 0.0.0.0:12345
     kubernetes:
       node: ${K8S_NODE_NAME}
@@ -288,12 +288,12 @@ data:
   10-chart.yaml: |
     fleet:
       allow_queries: true
-      bearer_file: /etc/bulkhead/secret/page-token
+      key_file: /etc/bulkhead/secret/fleet-key
       url: http://bulkhead-cluster.telemetry.svc:12345
     http:
       allow_cleartext: true
       auth:
-        bearer_file: /etc/bulkhead/secret/page-token
+        bearer_file: /var/lib/bulkhead/token
       listen: 0.0.0.0:12345
     kubernetes:
       node: ${K8S_NODE_NAME}
@@ -439,7 +439,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.7.0
       annotations:
-        checksum/config: fa7361cee31811649f3f20700f106663e37c848a00e63eb89090201f44bc543e
+        checksum/config: 70af5773c27f21430ef9c040e5c37810a81e7e8577b3a5012acdcc69af88da48
         bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead-collector
@@ -589,11 +589,15 @@ spec:
             sources:
               - configMap: { name: bulkhead-collector }
         - name: keys
-          secret:
-            secretName: bulkhead-keys
+          projected:
             defaultMode: 0440
-            # The collector does not get the cluster's key.
-            items: [ { key: page-token, path: page-token } ]
+            # A key of a later source replaces that of an earlier one.
+            sources:
+              - secret:
+                  name: bulkhead-keys
+                  # A collector pod gets neither a token nor the cluster's key, and delivers without these two.
+                  items: [ { key: fleet-key, path: fleet-key }, { key: hash-key, path: hash-key } ]
+                  optional: true
 ---
 # templates/gateway/access.yaml
 apiVersion: v1
@@ -695,6 +699,7 @@ data:
       allow_cleartext: true
       auth:
         bearer_file: /etc/bulkhead/secret/page-token
+      fleet_key_file: /etc/bulkhead/secret/fleet-key
       hosts:
       - bulkhead
       - bulkhead.telemetry
@@ -934,7 +939,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.7.0
       annotations:
-        checksum/config: bcc86b24a92640edacdad55129e84655fe65c743944e1f3518dc50a81dc8b2cd
+        checksum/config: dc0383af91f73fb8e4eb7aa5e3e9367896bc9f6044bd25623315e0a51f0489ad
         bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead
@@ -1025,6 +1030,9 @@ spec:
             sources:
               - configMap: { name: bulkhead }
         - name: keys
-          secret:
-            secretName: bulkhead-keys
+          projected:
             defaultMode: 0440
+            # A key of a later source replaces that of an earlier one.
+            sources:
+              - secret:
+                  name: bulkhead-keys

@@ -12,8 +12,7 @@ Syslog over TCP goes to
 
 To open the web UI:
     kubectl -n telemetry port-forward svc/bulkhead-ui 12345:http-metrics
-    echo "http://localhost:12345/?token=$(kubectl -n telemetry get secret bulkhead-keys -o jsonpath='{.data.page-token}' | base64 -d)"
-Within the cluster, this token is sent without TLS until you set gateway.config.http.tls.
+    echo "http://localhost:12345/#token=$(kubectl -n telemetry get secret bulkhead-keys -o jsonpath='{.data.page-token}' | base64 -d)"
 
 To list what is not collected or delivered:
     kubectl -n telemetry exec svc/bulkhead-ui -- gateway problems
@@ -61,6 +60,7 @@ data:
       allow_cleartext: true
       auth:
         bearer_file: /etc/bulkhead/secret/page-token
+      fleet_key_file: /etc/bulkhead/secret/fleet-key
       hosts:
       - bulkhead-ui
       - bulkhead-ui.telemetry
@@ -129,12 +129,12 @@ data:
   collector.yaml: |
     fleet:
       allow_queries: true
-      bearer_file: /etc/bulkhead/secret/page-token
+      key_file: /etc/bulkhead/secret/fleet-key
       url: http://bulkhead-cluster.telemetry.svc:12345
     http:
       allow_cleartext: true
       auth:
-        bearer_file: /etc/bulkhead/secret/page-token
+        bearer_file: /var/lib/bulkhead/token
       listen: 0.0.0.0:12345
     kubernetes:
       node: ${K8S_NODE_NAME}
@@ -302,12 +302,12 @@ data:
   10-chart.yaml: |
     fleet:
       allow_queries: true
-      bearer_file: /etc/bulkhead/secret/page-token
+      key_file: /etc/bulkhead/secret/fleet-key
       url: http://bulkhead-cluster.telemetry.svc:12345
     http:
       allow_cleartext: true
       auth:
-        bearer_file: /etc/bulkhead/secret/page-token
+        bearer_file: /var/lib/bulkhead/token
       listen: 0.0.0.0:12345
     kubernetes:
       node: ${K8S_NODE_NAME}
@@ -453,7 +453,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.7.0
       annotations:
-        checksum/config: c4bd1febc56c5cb6ad7ef950d2b314b9e0fe9fe741c8086f4f5c9756aa930ca2
+        checksum/config: 01c991dc55373e3ae4458cfcee7f5d71fc1ed604f6a9015437bcc0bc887ab769
         bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead-collector
@@ -608,11 +608,15 @@ spec:
             sources:
               - configMap: { name: bulkhead-collector }
         - name: keys
-          secret:
-            secretName: bulkhead-keys
+          projected:
             defaultMode: 0440
-            # The collector does not get the cluster's key.
-            items: [ { key: page-token, path: page-token } ]
+            # A key of a later source replaces that of an earlier one.
+            sources:
+              - secret:
+                  name: bulkhead-keys
+                  # A collector pod gets neither a token nor the cluster's key, and delivers without these two.
+                  items: [ { key: fleet-key, path: fleet-key }, { key: hash-key, path: hash-key } ]
+                  optional: true
 ---
 # templates/gateway/access.yaml
 apiVersion: v1
@@ -746,6 +750,7 @@ data:
       allow_cleartext: true
       auth:
         bearer_file: /etc/bulkhead/secret/page-token
+      fleet_key_file: /etc/bulkhead/secret/fleet-key
       hosts:
       - bulkhead-ui
       - bulkhead-ui.telemetry
@@ -1030,7 +1035,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.7.0
       annotations:
-        checksum/config: d07d2a4cd514942a082a338b133fe4e1f0a697db27b4fa06136a9d50bb2c01af
+        checksum/config: 734f6ece29e24b5c3ef591e228f7e0f7d49d0b588332f0357d0eb304d5d7ee48
         bulkhead/forwarder: "true"
     spec:
       serviceAccountName: bulkhead
@@ -1127,8 +1132,11 @@ spec:
             sources:
               - configMap: { name: bulkhead }
         - name: keys
-          secret:
-            secretName: bulkhead-keys
+          projected:
             defaultMode: 0440
+            # A key of a later source replaces that of an earlier one.
+            sources:
+              - secret:
+                  name: bulkhead-keys
         - name: secret-tenants
           secret: { secretName: tenants, defaultMode: 0440 }

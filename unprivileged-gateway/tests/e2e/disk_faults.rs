@@ -145,9 +145,12 @@ async fn a_frozen_file_system_closes_the_intake_until_it_is_thawed() {
     eventually("the problem is listed", TIMEOUT, || {
         get("/api/v1/problems").text().contains("has not finished a write")
     });
+    let reload = http::request(setup.http, "POST", "/-/reload", &[], b"").expect("reload");
+    assert!(reload.status == 400 && reload.text().contains("a sync in storage.path hangs"), "{}", reload.text());
 
     drop(frozen);
     eventually("the gateway is ready again", TIMEOUT, || gateway.ready());
+    eventually("the reload is repeated", TIMEOUT, || get("/api/v1/config").json()["refused"].is_null());
     assert_eq!(send().ok(), Some(200));
     let _ = waiting.join();
 }

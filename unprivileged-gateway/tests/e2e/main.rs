@@ -24,6 +24,7 @@ mod edge_labels;
 mod edge_links;
 mod empty_profile;
 mod first_lists;
+mod fleet_key;
 mod four_signals;
 mod history;
 mod http_discovery;

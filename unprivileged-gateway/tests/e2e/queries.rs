@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A gateway with one scrape target of its own.
-fn node(name: &str, more: &str) -> Setup {
+pub(crate) fn node(name: &str, more: &str) -> Setup {
     let scrape = format!("scrape: {{ static: {{ own: {{ targets: [ '{}' ] }} }} }}", free_address());
     Setup { name: name.into(), extra: format!("local_view: {{}}\n{scrape}\n{more}\n"), ..Setup::default() }
 }
@@ -28,7 +28,7 @@ pub(crate) fn member(name: &str, listen: SocketAddr, join: SocketAddr, key: &str
 }
 
 /// Sends one log line and one failed request of the service `shop`, with an exception and a database statement.
-fn send(to: &Setup, trace: usize) {
+pub(crate) fn send(to: &Setup, trace: usize) {
     let attribute = |key: &str, value: &str| json!({ "key": key, "value": { "stringValue": value } });
     let resource = json!({ "attributes": [attribute("service.name", "shop")] });
     let span = json!({

@@ -11,6 +11,7 @@ import counts
 import labels
 import leaks
 import names
+import readers
 import tenants
 from testkit.checks import Test, run_tests
 
@@ -36,6 +37,12 @@ def main() -> int:
             "a new stage hides on the way to a core": partial(backlog.check_core, bin_dir, root / "core"),
             "a new stage keeps earlier hashes": partial(backlog.check_edited_hash, bin_dir, root / "hashes"),
             "a new stage hides in a release": partial(backlog.check_release, bin_dir, root / "release"),
+            "a new stage hides from every reader": partial(readers.check_readers, bin_dir, root / "readers"),
+            "a new stage hides without its file": partial(readers.check_damaged_marks, bin_dir, root / "marks"),
+            "a new stage knows the names of labels": partial(readers.check_converted_names, bin_dir, root / "labels"),
+            "a handed record keeps its tenant": partial(readers.check_released_after_hand_over, bin_dir, root / "held"),
+            "a purge removes routes and series": partial(readers.check_purged_routes, bin_dir, root / "routes"),
+            "a purge names an absent member": partial(readers.check_absent_member, bin_dir, root / "absent"),
             "a preview lists changed lines": partial(backlog.check_preview, bin_dir, root / "preview"),
             "check warns about labels of OTLP": partial(labels.check_warnings, bin_dir, root / "warnings"),
             "sample keeps histograms whole": partial(labels.check_sampled_histograms, bin_dir, root / "histograms"),
@@ -45,6 +52,9 @@ def main() -> int:
         tests["stages keep the other layer"] = partial(labels.check_layers, bin_dir, root / "layers")
         tests["the own series get their labels"] = partial(labels.check_own_series, bin_dir, root / "own")
         hashing = [backlog.HASHING]
+        for name, own in [("lacks", []), ("has", hashing)]:
+            test = partial(readers.check_stage_of_core, bin_dir, root / f"edge {name}", own)
+            tests[f"a core hides for an edge that {name} the stage"] = test
         for name, own, other in [("leaves", hashing, []), ("takes over", [], hashing), ("does both", hashing, hashing)]:
             test = partial(backlog.check_hand_over, bin_dir, root / f"member {name}", own, other)
             tests[f"a new stage hides on the member that {name}"] = test

@@ -1,6 +1,6 @@
 """Adds a stage that hides a secret while records with that secret wait, and looks for it in all that is sent later."""
 
-import hashlib
+import hmac
 import json
 import time
 from collections.abc import Iterator
@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from signal import SIGKILL
 
-from rig import POD, Rig, any_value, attributes
+from rig import HASH_KEY, HASHED, POD, Rig, any_value, attributes
 from testkit.checks import expect, expect_equal, wait_for
 from testkit.net import Json, Request, Response, free_address
 from testkit.process import run
@@ -17,10 +17,10 @@ from testkit.programs import Gateway, write_json
 
 # It has no repetition, which compression would hide from a search of the files.
 SECRET = "hunter2Zq7Wm4x"
-HASH = hashlib.sha256(SECRET.encode()).hexdigest()[:16]
+HASH = hmac.new(HASH_KEY.read_bytes(), SECRET.encode(), "sha256").hexdigest()[:16]
 ALL_SIGNALS = ["logs", "traces", "metrics"]
 RETAIN = dict.fromkeys(ALL_SIGNALS, "1h")
-HASHING = {"name": "hide", "signal": ALL_SIGNALS, "redact": {"password": ".+", "with": "hash"}}
+HASHING = {"name": "hide", "signal": ALL_SIGNALS, "redact": {"password": ".+"} | HASHED}
 DELETING = {"name": "hide", "signal": ALL_SIGNALS, "delete": ["password"]}
 LINES = ["pod", "pieces", "file", "push", "otlp"]
 RECORDS = [*LINES, "span", "series"]
@@ -128,7 +128,7 @@ def check_backlog(bin_dir: Path, directory: Path, stage: Json, parse: Json, is_k
 
 
 def check_edited_hash(bin_dir: Path, directory: Path) -> None:
-    """A stage that is renamed and gets another expression does not hash its hashes."""
+    """A stage that is renamed and gets a further field does not hash its hashes."""
     with (
         Outage(bin_dir, directory) as rig,
         rig.running("off", process=[HASHING], send=rig.destinations(), scrape=None) as gateway,
@@ -136,7 +136,7 @@ def check_edited_hash(bin_dir: Path, directory: Path) -> None:
         rig.status = 503
         rig.plant("before")
         wait_until_stored(gateway)
-        gateway.config["process"] = [HASHING | {"name": "new", "redact": {"password": r"\w+", "with": "hash"}}]
+        gateway.config["process"] = [HASHING | {"name": "new", "redact": {"password": ".+", "pin": ".+"} | HASHED}]
         gateway.reload()
         rig.status = 0
         rig.wait_for_batch("before")
@@ -184,7 +184,7 @@ def cases_of_other_stages() -> dict[str, tuple[list[Json], list[Json], str]]:
     def stage(name: str, **keys: Json) -> Json:
         return {"name": name, "signal": "logs", **keys}
 
-    emails = stage("emails", redact={"line": ["email"], "with": "hash"})
+    emails = stage("emails", redact={"line": ["email"]} | HASHED)
     parse = stage("parse", parse={"format": "json", "labels": {"pw": "password"}, "metadata": {"copy": "password"}})
     of_shop = stage("hide", where={"namespace": "shop"}, redact={"password": ".+"})
     removals = {
@@ -196,7 +196,7 @@ def cases_of_other_stages() -> dict[str, tuple[list[Json], list[Json], str]]:
         "beside a hash": ([emails], [emails, HASHING], "0123456789abcdef"),
         "in place of a hash": (
             [emails],
-            [stage("cards", redact={"line": ["card"], "with": "hash"})],
+            [stage("cards", redact={"line": ["card"]} | HASHED)],
             "4111111111111111",
         ),
         "after parse": ([parse], [parse, DELETING], SECRET),
@@ -298,7 +298,7 @@ def check_core(bin_dir: Path, directory: Path) -> None:
         core.stop(SIGKILL)
         rig.plant("before")
         wait_until_stored(edge)
-        edge.config["process"] = [HASHING | {"redact": {"password": "hunter.*", "with": "hash"}}]
+        edge.config["process"] = [HASHING | {"redact": {"password": "hunter.*"} | HASHED}]
         edge.reload()
         edge.stop(SIGKILL)
         core.start().wait_ready()

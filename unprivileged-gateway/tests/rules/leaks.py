@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from rig import Rig, any_value, attributes
+from rig import HASHED, Rig, any_value, attributes
 from testkit.checks import expect, expect_equal, wait_for
 from testkit.net import Json
 
@@ -17,7 +17,7 @@ SECRET = "hunter"
 # The rules that must each hide every secret. A rule for a name cannot find a secret that stands without that name.
 RULES: dict[str, tuple[Json, bool]] = {
     "by name": ({"redact": {"password": ".*"}}, False),
-    "by name with a hash": ({"redact": {"password": ".+", "with": "hash"}}, False),
+    "by name with a hash": ({"redact": {"password": ".+"} | HASHED}, False),
     "by deleting": ({"delete": ["password"]}, False),
     "by an expression": ({"redact": {"*": rf"\b{SECRET}\w+"}}, True),
 }

@@ -17,6 +17,8 @@ from testkit.programs import Gateway, Probe
 POD = "shop_cart-1_0d1c2b3a-0000-4000-8000-00000000abcd/web"
 SENDER_TENANT = "acme"
 SENDER = {TENANT_HEADER: SENDER_TENANT}
+HASH_KEY = Path(__file__).with_name("hash.key")
+HASHED = {"with": "hash", "key_file": str(HASH_KEY)}
 Labels = dict[str, str]
 
 

@@ -18,6 +18,7 @@ from . import (  # noqa: F401
     events,
     roles,
     monitors,
+    tokens,
     load,
     converted,
     manual,

@@ -101,8 +101,8 @@ def start_system_writer(trial: Trial) -> Writer:
     return writer
 
 
-def start_nginx(trial: Trial) -> None:
-    trial.create("ConfigMap", "nginx", data={"nginx.conf": NGINX})
+def start_nginx(trial: Trial, config: str) -> None:
+    trial.create("ConfigMap", "nginx", data={"nginx.conf": config})
     container = trial.container("nginx", image="localhost/nginx:1", command=["/usr/bin/nginx"])
     container["args"] = ["-e", "stderr", "-c", "/etc/nginx/nginx.conf"]
     container["volumeMounts"].append({"name": "nginx", "mountPath": "/etc/nginx"})
@@ -135,7 +135,7 @@ def aks(trial: Trial) -> None:
     # The backend has no gRPC, and the unoptimised programs would make the autoscaler add replicas.
     settings = ["gateway.config.send.otlp.tempo.protocol=http", "gateway.autoscaling.cpu=100000"]
     release = converted.install(trial, values, *settings, "gateway.autoscaling.memory=0")
-    start_nginx(trial)
+    start_nginx(trial, NGINX)
     sender = Sender(trial, backend, service="nginx")
 
     wait_until_passes("the targets of version 88", lambda: check_targets(release, expected), SECONDS_TO_SCRAPE)

@@ -52,8 +52,10 @@ def check_refusal(trial: Trial, commands: list[str]) -> None:
 
 def check_effect(trial: Trial, command: str, output: str) -> None:
     """Some commands can exit with 0 without doing what the manual says."""
-    if "?token=" in command:
-        expect(b"<html" in fetch(output.strip()).body.lower(), "the printed URL does not open the web UI")
+    if "#token=" in command:
+        url, _, token = output.strip().partition("#token=")
+        page = fetch(url, headers={"Authorization": f"Bearer {token}"})
+        expect(b"<html" in page.body.lower(), "the printed link does not open the web UI")
     elif "logs job/" in command:
         expect("memory.budget" in output, f"the check's log does not name the wrong key: {output}")
     elif found := re.search(r"gateway support.*> *(\S+)", command):

@@ -81,8 +81,9 @@ def routine(trial: Trial) -> None:
         expect([node["error"] for node in nodes] == [None] * count, f"the nodes are {nodes}")
 
     rotate(trial, release, "bulkhead-keys", "page-token", secrets.token_hex(32))
-    for pod in [*release.pods(), *release.pods("collector")]:
+    for pod in release.pods():
         wait_for(f"{pod} to accept the new token", lambda: release.api(pod, "/api/v1/status"))
+    rotate(trial, release, "bulkhead-keys", "fleet-key", secrets.token_hex(32))
     wait_until_passes("a search of all nodes", check_search, 120)
 
     rotate(trial, release, "bulkhead-keys", "cluster-key", secrets.token_hex(32))

@@ -72,8 +72,8 @@ class Searcher:
 
 def can_sample(release: Release) -> bool:
     collector = next(iter(release.pods("collector")))
-    features = wait_for("the probe", lambda: release.api(collector, "/api/v1/probe").get("hello"))["features"]
-    return all(feature["on"] for feature in features if feature["name"] == "cpu")
+    wait_for("the probe", lambda: release.metric(collector, "bulkhead_probe_connected"))
+    return not release.metric(collector, "bulkhead_probe_sampling_unavailable")
 
 
 def kill(release: Release, pod: Json) -> None:
@@ -87,7 +87,7 @@ def kill(release: Release, pod: Json) -> None:
 
 def pause(trial: Trial, searcher: Searcher) -> None:
     if os.environ.get("BULKHEAD_CLUSTER_PAUSE"):
-        marker, url = trial.directory / "paused", f"{searcher.url}/?token={searcher.token}"
+        marker, url = trial.directory / "paused", f"{searcher.url}/#token={searcher.token}"
         marker.write_text(url)
         print(f"the web UI is at {url}; delete {marker} to continue", flush=True)
         while marker.exists():

@@ -107,6 +107,8 @@ pub(crate) struct EncoderContext<'a> {
     pub(crate) settings: &'a DeliverySettings,
     pub(crate) store: &'a Store,
     pub(crate) signal: Signal,
+    /// It replaces the network in a simulation.
+    pub(crate) transport: Option<&'a Arc<dyn Transport>>,
 }
 
 impl<'a> EncoderContext<'a> {
@@ -116,7 +118,7 @@ impl<'a> EncoderContext<'a> {
 
     pub(crate) fn for_connection(self) -> ConnectContext<'a> {
         let context = ConnectContext::new(self.settings.id().as_str(), self.settings.to(), self.signal);
-        ConnectContext { store: Some(self.store), ..context }
+        ConnectContext { store: Some(self.store), transport: self.transport, ..context }
     }
 }
 

@@ -12,6 +12,7 @@ use crate::encoder::Encoder;
 use crate::kinds;
 use crate::settings::DeliverySettings;
 use crate::transform::{EncodePosition, Part, RecipientFilter, SpecialStreams};
+use crate::transport::Transport;
 use bytes::Bytes;
 use config::Config;
 use logs::chunk::FileLabels;
@@ -22,12 +23,13 @@ use model::signal::Signal;
 use net::http::SetupError;
 use process::route::Target;
 use retry::{Backoff, Failure, Meaning};
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use store::Store;
-use store::hiding::Hiding;
 use store::quarantine::{Header, ItemFormat};
 use store::reader::router::{Parts, Router};
+use store::{CannotHide, Outlet};
 use wal::{Codec, DestinationId, Epoch, Frame};
 
 /// A replay of the quarantine waits this long for a backend that limits its rate.
@@ -69,14 +71,20 @@ pub struct ReplaySender {
     request_format: ItemFormat,
     router: Option<Router>,
     files: Arc<FileLabels>,
-    hiding: Arc<Hiding>,
+    outlet: Outlet,
     /// The lines of files that the last batch left unfinished. Each quarantined item gets an empty assembler instead.
     assembler: LineAssembler,
 }
 
 impl ReplaySender {
-    /// Fails if the destination is not configured or cannot be set up.
-    pub fn new(config: &Config, store: &Store, id: &DestinationId, signal: Signal) -> Result<ReplaySender, SetupError> {
+    /// Fails if the destination is not configured or cannot be set up. A `transport` replaces the network.
+    pub fn new(
+        config: &Config,
+        store: &Store,
+        transport: Option<&Arc<dyn Transport>>,
+        id: &DestinationId,
+        signal: Signal,
+    ) -> Result<ReplaySender, SetupError> {
         let failed = |why: String| SetupError::Other { destination: id.to_string(), why };
         let to = config.send.find(id.as_str()).ok_or_else(|| failed("it is not in the configuration".into()))?;
         let settings = DeliverySettings::new(config, id, to);
@@ -84,7 +92,7 @@ impl ReplaySender {
 
         let destination = kinds::of(id.as_str(), to)?;
         let Replay { encoder, connection } =
-            destination.replay(EncoderContext { settings: &settings, store, signal })?;
+            destination.replay(EncoderContext { settings: &settings, store, signal, transport })?;
         Ok(ReplaySender {
             id: id.clone(),
             signal,
@@ -93,22 +101,31 @@ impl ReplaySender {
             request_format: destination.request_format(),
             router,
             files: settings.files.clone(),
-            hiding: store.hiding().clone(),
+            outlet: store.outlet().clone(),
             assembler: DeliveryPolicy::new(destination, &settings, signal).line_assembler(&settings),
         })
     }
 
     /// Sends frames of the signal's WAL in order. Each request is retried for up to `timeout`.
-    pub async fn batch(&mut self, frames: &[Frame], timeout: Duration) -> ReplayCounts {
+    pub async fn batch(&mut self, frames: &[Frame], timeout: Duration) -> Result<ReplayCounts, CannotHide> {
         let mut counts = ReplayCounts::default();
-        for (target, frames) in route_frames(self.router.as_ref(), frames, &mut self.assembler) {
+        let frames = Vec::from_iter(frames.iter().map(|frame| self.outlet.with_true_times(frame).into_owned()));
+        for (target, parts) in route_frames(self.router.as_ref(), &frames, &mut self.assembler) {
             match tenant_of(target) {
-                Ok(tenant) if counts.closed.is_none() => self.send_frames(&tenant, &frames, timeout, &mut counts).await,
-                Ok(_) => {}
-                Err(why) => counts.refuse(frames.iter().map(|frame| u64::from(frame.items)).sum(), why),
+                Ok(_) if counts.closed.is_some() => {}
+                Ok(tenant) => self.send_frames(&tenant, &self.prepare(&parts)?, timeout, &mut counts).await,
+                Err(why) => counts.refuse(parts.iter().map(|frame| u64::from(frame.items)).sum(), why),
             }
         }
-        counts
+        Ok(counts)
+    }
+
+    /// Returns the parts of routed frames as they may leave.
+    fn prepare(&self, parts: &[Frame]) -> Result<Vec<Frame>, CannotHide> {
+        // They may come from any shard or from the quarantine, so their positions say nothing.
+        let first_seq = 0;
+        let prepare = |part| self.outlet.prepare_part(self.signal.name(), first_seq, part).map(Cow::into_owned);
+        parts.iter().map(prepare).collect()
     }
 
     async fn send_frames(&mut self, tenant: &str, frames: &[Frame], timeout: Duration, counts: &mut ReplayCounts) {
@@ -145,6 +162,12 @@ impl ReplaySender {
         if chooses_tenants { &header.tenant } else { "" }
     }
 
+    /// Returns the router for an item, unless it goes to its recorded tenant.
+    fn router_of(&self, header: &Header) -> Option<&Router> {
+        let lacks_tenant = |router: &Router| header.tenant.is_empty() && !router.default_tenant().is_empty();
+        self.router.as_ref().filter(|router| !header.keeps_tenant || lacks_tenant(router))
+    }
+
     /// Sends one quarantined item.
     pub async fn send(&mut self, header: &Header, bytes: &Bytes) -> Outcome {
         let requests = match self.requests_of(header, bytes) {
@@ -176,7 +199,6 @@ impl ReplaySender {
             }
             Some(format) => (format, bytes.clone()),
         };
-        let bytes = self.hiding.hidden_item(self.signal, header, format, &bytes)?;
         if format == ItemFormat::Frame {
             return self.requests_of_frame(header, &bytes);
         }
@@ -186,11 +208,20 @@ impl ReplaySender {
     /// Routes and encodes an item that is a whole frame of the WAL.
     fn requests_of_frame(&mut self, header: &Header, bytes: &Bytes) -> Result<Vec<(String, Bytes)>, String> {
         let frame = item_as_frame(header, ItemFormat::Frame, bytes).ok_or_else(|| self.cannot_send(header))?;
-        let parts = route_frames(self.router.as_ref(), &[frame], &mut self.assembler.new_empty());
+        // An item may come from an edge or another member, so the baseline of this directory does not hold for it.
+        let frame = store::frame_codec::with_metadata(frame, |intake_meta| {
+            intake_meta.hidden.get_or_insert_default();
+            true
+        });
+        let parts = match self.router_of(header) {
+            None => [(Target::Tenant(self.recorded_tenant(header).to_owned()), vec![frame])].into(),
+            router => route_frames(router, &[frame], &mut self.assembler.new_empty()),
+        };
 
         let mut requests = Vec::new();
         for (target, frames) in parts {
             let tenant = tenant_of(target)?;
+            let frames = self.prepare(&frames).map_err(|error| error.to_string())?;
             for request in self.encode(header, &frames)? {
                 requests.push((tenant.clone(), request));
             }
@@ -208,10 +239,12 @@ impl ReplaySender {
         let mut requests = Vec::new();
         for (target, part) in self.route_payload(header, format, bytes) {
             let tenant = tenant_of(target)?;
+            let of_part = Header { format: format.name().to_owned(), ..header.clone() };
+            let (header, part) = &self.outlet.prepare_item(&of_part, &part).map_err(|error| error.to_string())?;
             if format == self.request_format {
-                requests.push((tenant, self.encoder.restore_request(&part)?));
+                requests.push((tenant, self.encoder.restore_request(part)?));
             } else {
-                let frame = item_as_frame(header, format, &part).ok_or_else(|| self.cannot_send(header))?;
+                let frame = item_as_frame(header, format, part).ok_or_else(|| self.cannot_send(header))?;
                 for request in self.encode(header, &[frame])? {
                     requests.push((tenant.clone(), request));
                 }
@@ -222,7 +255,7 @@ impl ReplaySender {
 
     /// Divides an item by target. Without a route, or if it cannot be divided, all of it goes to its recorded tenant.
     fn route_payload(&self, header: &Header, format: ItemFormat, bytes: &Bytes) -> Vec<(Target, Bytes)> {
-        let routed = self.router.as_ref().and_then(|router| router.reroute(format, bytes, &header.tenant));
+        let routed = self.router_of(header).and_then(|router| router.reroute(format, bytes, &header.tenant));
         let Some(mut parts) = routed else {
             return vec![(Target::Tenant(self.recorded_tenant(header).to_owned()), bytes.clone())];
         };

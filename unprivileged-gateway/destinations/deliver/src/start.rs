@@ -97,11 +97,11 @@ impl DeliverySettings {
         let signal = shard.signal;
         let number = shard.shard;
         let destination = kinds::of(self.id().as_str(), self.to())?;
-        let context = EncoderContext { settings: self, store: &services.store, signal };
-        let offers = Some(&*services.offers);
         let transport = services.transport.as_ref();
+        let context = EncoderContext { settings: self, store: &services.store, signal, transport };
+        let offers = Some(&*services.offers);
         let checked = Checked {
-            connection: destination.connect(ConnectContext { offers, transport, ..context.for_connection() })?,
+            connection: destination.connect(ConnectContext { offers, ..context.for_connection() })?,
             router: self.router(signal).map_err(|error| context.error(error))?,
             encoders: destination.encoders(context)?,
             policy: DeliveryPolicy::new(destination, self, signal),

@@ -1,7 +1,5 @@
-//! `/api/v1/fleet`: receives and lists the reports of other nodes, and builds this node's report. `/api/v1/edges`
-//! removes and revokes edges.
-//!
-//! A report with an `Upgrade` header turns its connection into one on which this node sends queries.
+//! `/api/v1/fleet`: lists the reports of other nodes, and builds this node's report. `/api/v1/edges` removes and
+//! revokes edges.
 
 use crate::api_error::{ApiError, json};
 use crate::parameters::Query;
@@ -9,19 +7,16 @@ use crate::summary::given_up;
 use crate::{AdminContext, App, blocking};
 use api::parameters::{EdgeParameters, FleetParameters};
 use api::{EdgeChange, FleetResponse, NodeReport};
-use axum::body::to_bytes;
-use axum::extract::{Path, Request, State};
-use axum::response::{IntoResponse, Response};
-use http::{StatusCode, header};
+use axum::extract::State;
+use axum::response::Response;
+use http::StatusCode;
 use peers::edge_registry::EdgeRegistry;
-use peers::query::http2;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 use telemetry::fleet::NOTABLE_MS;
 use telemetry::{DestinationStatus, StatusSnapshot};
 
-const REPORT_BYTES_MAX: usize = 16 << 10;
 const NAME_BYTES_MAX: usize = 253;
 
 pub(super) async fn list(
@@ -35,41 +30,6 @@ pub(super) async fn list(
         json(StatusCode::OK, &FleetResponse { total, nodes })
     })
     .await
-}
-
-pub(super) async fn record(
-    State(app): State<Arc<App>>,
-    _: Query<()>,
-    Path(id): Path<String>,
-    mut request: Request,
-) -> Result<Response, ApiError> {
-    if id.len() != 32 || !id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        return Err(ApiError::bad("the path must end with a node ID of 32 hexadecimal digits"));
-    }
-    let too_long = |_| {
-        ApiError::new(
-            StatusCode::PAYLOAD_TOO_LARGE,
-            format!("the node report exceeds the maximum of {REPORT_BYTES_MAX} bytes"),
-        )
-    };
-    let offers_queries = request.headers().get(header::UPGRADE).is_some_and(|to| to == http2::PROTOCOL);
-    let upgrade = hyper::upgrade::on(&mut request);
-    let bytes = to_bytes(request.into_body(), REPORT_BYTES_MAX).await.map_err(too_long)?;
-    let report: NodeReport = serde_json::from_slice(&bytes)
-        .map_err(|e| ApiError::bad(format!("the report of node {id} is invalid: {e}")))?;
-    let name = report.name.clone();
-    app.parts.telemetry.fleet().record(id.clone(), report, Instant::now());
-    if !offers_queries {
-        app.parts.queries.links().reported(id, &name);
-        return Ok(StatusCode::NO_CONTENT.into_response());
-    }
-    tokio::spawn(async move {
-        let held = async { http2::hold(&app.parts.queries, id, &name, upgrade.await?).await };
-        let end = app.ended.run_until_cancelled(held).await;
-        tracing::debug!(name, ?end, "a collector's connection for queries has ended");
-    });
-    let headers = [(header::CONNECTION, "upgrade"), (header::UPGRADE, http2::PROTOCOL)];
-    Ok((StatusCode::SWITCHING_PROTOCOLS, headers).into_response())
 }
 
 pub(super) async fn remove_edge(

@@ -1,6 +1,6 @@
 //! Port 12345: the web UI, the API, health and metrics.
 //!
-//! [`Admin`] holds the routes. Every request passes [`authorization`] before it reaches its handler. Handlers that lock
+//! [`Admin`] holds the routes. Every request passes [`guard`] before it reaches its handler. Handlers that lock
 //! the store run on blocking threads, so a deadlock makes `/-/live` fail instead of hang. Users and health checks share
 //! one connection limit.
 //!
@@ -25,6 +25,7 @@ mod explore;
 mod fields;
 mod fleet;
 mod forget;
+mod guard;
 mod health;
 mod history;
 mod incident_times;
@@ -37,6 +38,7 @@ mod problems;
 mod purge;
 mod release;
 pub mod reloads;
+mod reports;
 mod sampling;
 mod search;
 mod selection;
@@ -44,6 +46,7 @@ mod series;
 mod serve;
 mod service_changes;
 mod services;
+mod session;
 mod sign_in;
 mod status;
 mod stored;
@@ -57,7 +60,7 @@ pub mod wal_service;
 
 pub use api_error::ApiError;
 pub use serve::{CONNECTIONS_MAX, HEADER_BYTES_MAX};
-pub use token::{TOKEN_FILE, TokenError, token};
+pub use token::{GeneratedToken, TOKEN_FILE, TokenError};
 pub use wal::{NoWalAdmin, WalAdmin};
 
 use crate::reloads::{ConfigStatus, ReloadHandle};
@@ -65,15 +68,15 @@ use api::parameters::{HistoryParameters, LogLevelParameters, PatternsParameters,
 use api::{ConfigResponse, LeaveResponse, LogLevelResponse, ProcessLogResponse};
 use api_error::{json, text};
 use arc_swap::ArcSwap;
-use authorization::{Authorizer, Connection, Decision, RELOAD_PATH};
+use authorization::{Authorizer, RELOAD_PATH};
 use axum::Router;
-use axum::extract::{Request, State};
-use axum::middleware::{Next, from_fn_with_state};
+use axum::extract::State;
+use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, get, post};
-use config::{Http, Secret};
+use config::Http;
 use history::{History, SAMPLES_MAX};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header};
+use http::{HeaderMap, Method, StatusCode, Uri};
 use net::tls;
 use parameters::Query;
 use peers::cluster::{Cluster, EXCHANGE_PATH, PACKET_PATH};
@@ -104,11 +107,6 @@ const TICK: Duration = Duration::from_secs(1);
 /// The gauge of the open incidents is updated this often.
 const INCIDENTS_INTERVAL_MS: u64 = 15_000;
 
-/// Allows scripts, styles and requests only from this origin, and images also from `data:`. Frames, forms and `<base>`
-/// are forbidden.
-const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; \
-     form-action 'none'; base-uri 'none'; frame-ancestors 'none'";
-
 /// This node's identity, as the status shows it.
 #[derive(Clone, Debug, Default)]
 pub struct NodeInfo {
@@ -137,8 +135,8 @@ pub struct AdminContext {
     /// The status of the active configuration, and the handle for requesting a reload.
     pub reloads: ReloadHandle,
     pub http: Http,
-    /// The result of [`token()`]. Clients must present it while `http.auth` is unset.
-    pub token: Secret,
+    /// Clients must present it while `http.auth` is unset.
+    pub token: Arc<GeneratedToken>,
     /// The signal that `gateway leave` triggers.
     pub leave: LeaveSignal,
 }
@@ -158,6 +156,8 @@ struct App {
     released_traces: release::ReleasedTraces,
     other_nodes: all_nodes::OtherNodes,
     streams: Arc<Semaphore>,
+    /// Connections that were upgraded to TLS no longer count as those of the listener, so they have their own limit.
+    report_connections: Arc<Semaphore>,
     /// The latest status as JSON. It is empty until the first tick.
     latest_status: watch::Sender<Arc<str>>,
     /// The token is cancelled when the listener closes, which ends the connections and their endless event streams.
@@ -174,7 +174,7 @@ pub struct Admin {
 impl Admin {
     pub fn new(parts: AdminContext) -> Admin {
         let app = Arc::new(App {
-            authorizer: ArcSwap::from_pointee(authorizer(&parts, &parts.http)),
+            authorizer: ArcSwap::from_pointee(Authorizer::new(&parts.http, parts.token.clone(), Arc::default())),
             history: History::default(),
             schedule: parts
                 .wal
@@ -189,6 +189,7 @@ impl Admin {
             released_traces: release::ReleasedTraces::default(),
             other_nodes: all_nodes::OtherNodes::default(),
             streams: Arc::new(Semaphore::new(events::STREAMS_MAX)),
+            report_connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
             latest_status: watch::channel("".into()).0,
             ended: CancellationToken::new(),
             parts,
@@ -198,7 +199,7 @@ impl Admin {
 
     /// Applies the allowed hosts and the credentials of `http`. The listener is not changed.
     pub fn set_authorization(&self, http: &Http) {
-        self.app.authorizer.store(Arc::new(authorizer(&self.app.parts, http)));
+        self.app.authorizer.store(Arc::new(self.app.authorizer.load().with(http)));
     }
 
     /// Serves `listener` until `shutdown`, and meanwhile samples the history, keeps the search index and reloads
@@ -222,10 +223,6 @@ impl App {
     fn traces_seen(&self) -> u64 {
         self.parts.view.as_ref().map_or(0, |view| view.stats().traces_seen)
     }
-}
-
-fn authorizer(parts: &AdminContext, http: &Http) -> Authorizer {
-    Authorizer::new(http, parts.token.clone())
 }
 
 /// Returns every path except those of the web UI. A test compares them with `docs/openapi.json`.
@@ -285,7 +282,7 @@ fn routes() -> Vec<(&'static str, MethodRouter<Arc<App>>)> {
         ("/api/v1/cluster/owner", get(cluster::owner)),
         ("/api/v1/cluster/compare", get(cluster::compare)),
         ("/api/v1/fleet", get(fleet::list)),
-        ("/api/v1/fleet/{id}", post(fleet::record)),
+        (reports::PATH, post(reports::record)),
         ("/api/v1/edges/remove", post(fleet::remove_edge)),
         ("/api/v1/edges/revoke", post(fleet::revoke_edge)),
         ("/api/v1/wal/stats", get(wal::stats)),
@@ -319,7 +316,7 @@ fn router(app: Arc<App>) -> Router {
         .route("/", get(index))
         .fallback(not_found)
         .method_not_allowed_fallback(wrong_method)
-        .layer(from_fn_with_state(app.clone(), guard))
+        .layer(from_fn_with_state(app.clone(), guard::guard))
         .with_state(app)
 }
 
@@ -465,90 +462,6 @@ async fn wrong_method(uri: Uri) -> Response {
 
 fn is_api(path: &str) -> bool {
     path == "/api" || path.starts_with("/api/")
-}
-
-/// Authorises the request, and adds the security headers to the response.
-async fn guard(State(app): State<Arc<App>>, request: Request, next: Next) -> Response {
-    let Some(connection) = request.extensions().get::<Connection>().copied() else {
-        return with_headers(text(
-            StatusCode::INTERNAL_SERVER_ERROR,
-            "internal error: the request has no connection information",
-        ));
-    };
-    let senders =
-        receive::listener::RefusedSenders::new(app.parts.telemetry.problems().clone(), app.parts.pods.clone());
-    senders.check_web_ui(connection.peer.ip(), &request);
-
-    let decision = app.authorizer.load().authorize(request.method(), request.uri(), request.headers(), connection);
-    with_headers(match decision {
-        Decision::Pass => {
-            // Health checks and scrapes come all day, and need no current charts.
-            if request.uri().path().starts_with("/api/") {
-                app.schedule.note_activity();
-            }
-            next.run(request).await
-        }
-        Decision::SetCookie { cookie, to } => redirect_with_cookie(&cookie, &to),
-        Decision::Refuse { status, message, challenge } => refuse(&app, &request, status, message, challenge),
-    })
-}
-
-fn redirect_with_cookie(cookie: &str, to: &str) -> Response {
-    let mut response = text(StatusCode::SEE_OTHER, "redirecting");
-    for (name, value) in [(header::SET_COOKIE, cookie), (header::LOCATION, to)] {
-        if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
-            response.headers_mut().insert(name, value);
-        }
-    }
-    response
-}
-
-fn refuse(
-    app: &App,
-    request: &Request,
-    status: StatusCode,
-    message: String,
-    challenge: Option<&'static str>,
-) -> Response {
-    let header = |name: &str| request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let mut response = if is_api(request.uri().path()) {
-        ApiError::new(status, message).into_response()
-    } else if status == StatusCode::UNAUTHORIZED && header("accept").contains("text/html") {
-        let peer = request.extensions().get::<Connection>().map(|connection| connection.peer.ip().to_canonical());
-        let visit = sign_in::Visit {
-            is_cross_site: header("sec-fetch-site") == "cross-site",
-            has_sent_token: request.uri().query().unwrap_or_default().split('&').any(|it| it.starts_with("token=")),
-            // A proxy on the same machine passes on the requests of anyone.
-            is_local: peer.is_some_and(|ip| ip.is_loopback())
-                && ["forwarded", "x-forwarded-for", "x-real-ip"].iter().all(|name| header(name).is_empty()),
-        };
-        let config = app.parts.wal.store().ok().map(|(_, config)| config);
-        match challenge {
-            Some("Bearer") => sign_in::form(&visit, config.as_deref(), &config::SystemEnvironment),
-            _ => sign_in::refusal(&visit, &message),
-        }
-    } else {
-        text(status, &message)
-    };
-    if let Some(challenge) = challenge {
-        response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
-    }
-    response
-}
-
-fn with_headers(mut response: Response) -> Response {
-    let fixed = [
-        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
-        (header::REFERRER_POLICY, "no-referrer"),
-        (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
-        (HeaderName::from_static("cross-origin-opener-policy"), "same-origin"),
-    ];
-    for (name, value) in fixed {
-        response.headers_mut().insert(name, HeaderValue::from_static(value));
-    }
-    response.headers_mut().entry(header::CONTENT_SECURITY_POLICY).or_insert(HeaderValue::from_static(CSP));
-    response.headers_mut().entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
-    response
 }
 
 #[cfg(test)]

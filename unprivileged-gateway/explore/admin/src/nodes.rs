@@ -9,7 +9,7 @@ use futures_util::stream::{self, BoxStream, StreamExt};
 use http::{Method, Request};
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
-use peers::query::{ApiRequest, Past, RESPONSE_BYTES_MAX, Reach, Reply, Signals};
+use peers::query::{ApiRequest, Need, Past, RESPONSE_BYTES_MAX, Reach, Reply, Signals};
 use std::sync::Arc;
 
 /// The time range of the live charts, which is the default for their requests.
@@ -59,18 +59,19 @@ fn time_in(query: &str, name: &str) -> Option<u64> {
 /// Returns the time range of a request for records. Returns `None` for a request about the present state of nodes.
 fn requested_range(path: &str, query: &str) -> Option<Past> {
     let live_from_ms = telemetry::unix_ms().saturating_sub(LIVE_MS);
-    let (default_from_ms, uses_history) = match path.strip_prefix("/api/v1/")? {
-        "services" => (live_from_ms, true),
-        "query_range" => (live_from_ms, false),
-        "release" => (0, false),
-        path if path.starts_with("search/") => (0, true),
+    let (default_from_ms, need) = match path.strip_prefix("/api/v1/")? {
+        "services" => (live_from_ms, Need::Records),
+        "query_range" => (live_from_ms, Need::OwnRecords),
+        "release" => (0, Need::OwnRecords),
+        "wal/purge" => (0, Need::Disk),
+        path if path.starts_with("search/") => (0, Need::Records),
         _ => return None,
     };
 
     // `start_ms` has priority, because a count of services begins before `from_ms` in order to find the baselines.
     let from_ms = time_in(query, "start_ms").or(time_in(query, "from_ms")).unwrap_or(default_from_ms);
     let to_ms = time_in(query, "to_ms").unwrap_or(u64::MAX);
-    Some(Past { range_ms: from_ms..to_ms, uses_history })
+    Some(Past { range_ms: from_ms..to_ms, need })
 }
 
 /// The replies of the other nodes to a GET request, for a response that adds them up.

@@ -18,6 +18,8 @@ pub enum ReloadError {
     Invalid(config::Findings),
     #[error("error: the configuration files did not respond within {0} s\nconfiguration not loaded")]
     TimedOut(u64),
+    #[error("error: a sync in storage.path hangs\nconfiguration not loaded; it is tried again when the disk responds")]
+    DiskHangs,
     #[error("loading the configuration panicked: {0}")]
     Panicked(tokio::task::JoinError),
     /// The configuration is valid, but a component cannot use it.

@@ -1,6 +1,6 @@
 //! The HTTP/1.1 listener of port 12345, with timeouts for clients that stop sending or reading.
 //!
-//! Connections beyond [`CONNECTIONS_MAX`] are refused. One that a collector has upgraded for queries no longer counts.
+//! Connections beyond [`CONNECTIONS_MAX`] are refused. One that a node has upgraded no longer counts.
 
 use crate::Admin;
 use crate::authorization::Connection;
@@ -92,7 +92,7 @@ async fn connection(
     }
 }
 
-async fn serve_connection(
+pub(super) async fn serve_connection(
     router: Router,
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     from: Connection,

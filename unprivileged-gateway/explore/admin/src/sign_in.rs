@@ -1,9 +1,8 @@
 //! The page for a browser that is not signed in. It has a field for the token, and says where the token is.
 //!
-//! The form sends `?token=`, which [`authorization`](crate::authorization) turns into a cookie. The page's script
-//! removes a rejected token from the address bar, because it may differ from the real one by a single character. Paths
-//! and the names of Kubernetes objects are shown only to a client on the gateway's own machine, which includes a
-//! port-forward.
+//! The form posts the token, which [`guard`](crate::guard) turns into a session. The page's script does so for a link
+//! with `#token=`, which browsers do not send, and removes it from the address bar. Paths and the names of Kubernetes
+//! objects are shown only to a client on the gateway's own machine, which includes a port-forward.
 
 use crate::api_error;
 use crate::token::TOKEN_FILE;
@@ -15,7 +14,7 @@ use std::path::Path;
 const PAGE: &str = include_str!("sign_in.html");
 /// The hash is that of the page's script. A browser test fails if they differ.
 const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; form-action 'self'; base-uri 'none'; \
-                      frame-ancestors 'none'; script-src 'sha256-ym5CqKVyQZ+SOyW+0IalLLsCTBg+wP6ZQ6JOfZPzwPI='";
+                      frame-ancestors 'none'; script-src 'sha256-3Ip7PCthrahlmG8JimALiB62Qc8DiZ9bEDOe1clxB2s='";
 /// The file in which the chart mounts the token. Its variable `TOKEN_SECRET` has the name of the Secret.
 const CHART_TOKEN: &str = "/etc/bulkhead/secret/page-token";
 
@@ -32,8 +31,9 @@ pub(super) fn form(visit: &Visit, config: Option<&Config>, environment: &dyn Env
     if visit.has_sent_token {
         body += "<p role=\"alert\">That token is not valid for this gateway.</p>";
     }
-    body += "<form><label for=\"token\">Token</label><div><input id=\"token\" name=\"token\" type=\"password\" \
-             autocomplete=\"current-password\" required autofocus><button>Sign in</button></div></form>";
+    body += "<form method=\"post\" action=\"./\"><label for=\"token\">Token</label><div><input id=\"token\" \
+             name=\"token\" type=\"password\" autocomplete=\"current-password\" required autofocus>\
+             <button>Sign in</button></div></form>";
 
     let (text, command) = match config.filter(|_| visit.is_local) {
         Some(config) => place_of_token(config, environment),

@@ -1,8 +1,9 @@
 //! The token that protects the web UI by default. It is kept in the storage directory, readable only by its owner.
 //!
-//! If the file is deleted, the next start creates a new token.
+//! The file may be replaced while the gateway runs. If it is deleted, the next request creates a new token.
 
-use config::Secret;
+use config::{Secret, slow_file};
+use parking_lot::Mutex;
 use std::fs::{File, Permissions};
 use std::io::{self, Read};
 use std::os::unix::fs::PermissionsExt;
@@ -15,9 +16,11 @@ const TOKEN_BYTES: usize = 24;
 /// A shorter token is treated as a partial write and is replaced.
 const TOKEN_CHARS_MIN: usize = 32;
 const TOKEN_CHARS_MAX: u64 = 4096;
+/// A token may have these, as Base64 does. Each can stand in a link as it is.
+const SIGNS: &str = "+/=-_.";
 const OWNER_ONLY: u32 = 0o600;
 
-/// The token could not be read or created, so the gateway does not start.
+/// The token could not be read or created.
 #[derive(Debug, thiserror::Error)]
 pub enum TokenError {
     #[error("cannot use the token file {path}: {source}; check that this user owns it, or remove it")]
@@ -26,26 +29,54 @@ pub enum TokenError {
     Random,
 }
 
-/// Returns the token in `dir`, and creates it on first use. The file's permissions are restricted to its owner.
-pub fn token(dir: &Path) -> Result<Secret, TokenError> {
-    let path = dir.join(TOKEN_FILE);
-    let failed = |source| TokenError::File { path: path.clone(), source };
-    if let Some(existing) = read(&path).map_err(failed)? {
-        return Ok(existing);
+/// The token of a running gateway.
+pub struct GeneratedToken {
+    path: PathBuf,
+    /// The lock also keeps two requests from creating different tokens.
+    latest: Mutex<Secret>,
+}
+
+impl GeneratedToken {
+    /// Reads the token in `dir`, and creates it on first use.
+    pub fn open(dir: &Path) -> Result<GeneratedToken, TokenError> {
+        let path = dir.join(TOKEN_FILE);
+        let existing = read(&path).or_else(absent_as_none);
+        let existing = existing.map_err(|source| TokenError::File { path: path.clone(), source })?;
+        let token = existing.map_or_else(|| create(&path), Ok)?;
+        Ok(GeneratedToken { path, latest: Mutex::new(token) })
     }
+
+    /// Returns the token that was read last.
+    pub fn latest(&self) -> Secret {
+        self.latest.lock().clone()
+    }
+
+    /// Reads the file again. While its disk fails or hangs, the token stays, so that the web UI can show that problem.
+    pub(crate) fn current(&self) -> Result<Secret, TokenError> {
+        let mut latest = self.latest.lock();
+        if let Ok(existing) = slow_file::access(&self.path, read).or_else(absent_as_none) {
+            *latest = existing.map_or_else(|| create(&self.path), Ok)?;
+        }
+        Ok(latest.clone())
+    }
+}
+
+fn absent_as_none<T>(error: io::Error) -> io::Result<Option<T>> {
+    if error.kind() == io::ErrorKind::NotFound { Ok(None) } else { Err(error) }
+}
+
+fn create(path: &Path) -> Result<Secret, TokenError> {
+    let failed = |source| TokenError::File { path: path.to_owned(), source };
     let mut bytes = [0; TOKEN_BYTES];
     net::certificate::provider().secure_random.fill(&mut bytes).map_err(|_| TokenError::Random)?;
     let text: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-    store::private_file::replace(&path, format!("{text}\n").as_bytes()).map_err(failed)?;
+    store::private_file::replace(path, format!("{text}\n").as_bytes()).map_err(failed)?;
     Ok(Secret::new(text))
 }
 
+/// Returns `None` for a file without a whole token. The file's permissions are restricted to its owner.
 fn read(path: &Path) -> io::Result<Option<Secret>> {
-    let file = match File::open(path) {
-        Ok(file) => file,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(error),
-    };
+    let file = File::open(path)?;
     let metadata = file.metadata()?;
     if !metadata.is_file() {
         return Err(io::Error::other("not a regular file"));
@@ -56,13 +87,21 @@ fn read(path: &Path) -> io::Result<Option<Secret>> {
     let mut text = String::new();
     file.take(TOKEN_CHARS_MAX).read_to_string(&mut text)?;
     let text = text.trim();
-    let is_complete = text.len() >= TOKEN_CHARS_MIN && text.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    let is_complete =
+        text.len() >= TOKEN_CHARS_MIN && text.chars().all(|c| c.is_ascii_alphanumeric() || SIGNS.contains(c));
+    if !is_complete {
+        tracing::warn!(path = %path.display(), "replacing the token, which needs {TOKEN_CHARS_MIN} letters, digits or {SIGNS}");
+    }
     Ok(is_complete.then(|| Secret::new(text)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn token(dir: &Path) -> Result<Secret, TokenError> {
+        GeneratedToken::open(dir)?.current()
+    }
 
     #[test]
     fn the_token_is_created_once_and_only_its_owner_can_read_it() -> Result<(), Box<dyn std::error::Error>> {

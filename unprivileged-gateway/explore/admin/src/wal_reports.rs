@@ -8,9 +8,7 @@ use api::{
 use render::log_json;
 use store::Store;
 use store::operations::ReadError;
-use store::quarantine::quarantine_start;
 use telemetry::now_ns;
-use wal::inspect::LogView;
 use wal::{DestinationId, Log, QUARANTINE};
 
 /// Describes the size, segments and destinations of every WAL.
@@ -45,20 +43,28 @@ pub(super) fn quarantine_list(
     before: Option<u64>,
 ) -> Result<QuarantineResponse, ReadError> {
     let mut summary = store.quarantine().summary();
-    log_json::quarantine_list(&store.quarantine_view()?, &mut summary, limit, before).map_err(ReadError::of_quarantine)
+    let prepare = |frame: &_| store.outlet().prepare_for_export(QUARANTINE, frame);
+    log_json::quarantine_list(&store.quarantine_view()?, &mut summary, limit, before, &prepare)
+        .map_err(ReadError::of_quarantine)
 }
 
 /// Describes one quarantined item with its payload.
 pub(super) fn quarantine_show(store: &Store, id: u64) -> Result<Option<QuarantineItemResponse>, ReadError> {
     let mut summary = store.quarantine().summary();
-    log_json::quarantine_show(&store.quarantine_view()?, &mut summary, id).map_err(ReadError::of_quarantine)
+    let prepare = |frame: &_| store.outlet().prepare_for_export(QUARANTINE, frame);
+    log_json::quarantine_show(&store.quarantine_view()?, &mut summary, id, &prepare).map_err(ReadError::of_quarantine)
 }
 
 /// Returns one page of a WAL's frames from `from` on, or `None` if there is no such WAL.
 pub(super) fn export(store: &Store, log: &str, from: u64) -> Result<Option<ExportResponse>, ReadError> {
-    let view = store.views()?.into_iter().map(|(view, _)| view).find(|view| view.name == log);
-    let start = |view: &LogView| if log == QUARANTINE { quarantine_start(view).max(from) } else { from };
-    Ok(view.map(|view| log_json::export_page(&view, start(&view), log_json::PAGE_BYTES)))
+    let Some((view, _)) = store.views()?.into_iter().find(|(view, _)| view.name == log) else { return Ok(None) };
+    let mut summary = (log == QUARANTINE).then(|| store.quarantine().summary());
+    if let Some(summary) = &mut summary {
+        summary.update(&view).map_err(ReadError::of_quarantine)?;
+    }
+    let prepare = |frame: &_| store.outlet().prepare_for_export(log, frame);
+    let frames = log_json::export(&view, from, &prepare, summary.as_deref());
+    Ok(Some(log_json::export_page(frames, log_json::PAGE_BYTES)))
 }
 
 fn storage_info(store: &Store) -> StorageInfo {

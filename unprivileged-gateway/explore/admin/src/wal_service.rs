@@ -158,7 +158,7 @@ impl WalAdmin for StoreAdmin {
             {
                 continue;
             }
-            let task = retained::replay(&self.storage.store, &config, destination, signal, range);
+            let task = retained::replay(&self.storage.store, &config, None, destination, signal, range);
             let row = tokio::runtime::Handle::current().block_on(task);
             let row = row.map_err(|e| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, e.to_string()))?;
             tracing::info!(%destination, %signal, sent = row.sent, refused = row.refused, "replayed retained records");
@@ -171,7 +171,7 @@ impl WalAdmin for StoreAdmin {
         let _guard = self.lock_replay()?;
         let config = self.config.load_full();
         let view = self.renamed_quarantine(&config)?;
-        let task = replay(&self.storage.store, &config, &view, selection);
+        let task = replay(&self.storage.store, &config, None, &view, selection);
         let rows = tokio::runtime::Handle::current().block_on(task).map_err(|e| {
             let text = format!("{e}; items that were sent but not yet marked as delivered will be sent again");
             ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text)

@@ -6,8 +6,8 @@
 
 use crate::frame_json::{self, DecodedItem, Payload};
 use api::{
-    ExportResponse, QuarantineItem, QuarantineItemResponse, QuarantineResponse, Segment, UnreadableRange,
-    VerifiedSegment, VerifiedWal, WalBacklog, WalDestination, WalStats,
+    ExportResponse, ExportedFrame, QuarantineItem, QuarantineItemResponse, QuarantineResponse, Segment,
+    UnreadableRange, VerifiedSegment, VerifiedWal, WalBacklog, WalDestination, WalStats,
 };
 use frames::quarantine::{self, Summary, frames, quarantine_start};
 use serde_json::Value;
@@ -128,6 +128,9 @@ pub fn verify(view: &LogView) -> VerifiedWal {
     }
 }
 
+/// Returns a stored frame as it may be shown, or why it may not.
+pub type Prepare<'a> = &'a dyn Fn(&Frame) -> io::Result<Frame>;
+
 /// Describes an unreadable byte range.
 pub fn unreadable(log: &str, u: &Unreadable) -> UnreadableRange {
     let file = format!("{log}/{}", u.file);
@@ -140,6 +143,7 @@ pub fn quarantine_list(
     summary: &mut Summary,
     limit: usize,
     before: Option<u64>,
+    prepare: Prepare<'_>,
 ) -> io::Result<QuarantineResponse> {
     summary.update(view)?;
     let start = quarantine_start(view);
@@ -153,7 +157,7 @@ pub fn quarantine_list(
         for frame in quarantine::frames_between(view, from, end) {
             let frame = frame?;
             if !summary.is_handled(&frame) {
-                older.extend(row(&frame, summary));
+                older.extend(row(&frame, summary, prepare));
             }
         }
         older.reverse();
@@ -166,8 +170,12 @@ pub fn quarantine_list(
     Ok(QuarantineResponse { total: total.pieces, bytes: total.bytes, records: total.records, items: rows })
 }
 
-fn row(frame: &Frame, summary: &Summary) -> Option<QuarantineItem> {
-    let (header, bytes) = quarantine::open(&frame.payload)?;
+fn row(frame: &Frame, summary: &Summary, prepare: Prepare<'_>) -> Option<QuarantineItem> {
+    let (stored, bytes) = quarantine::open(&frame.payload)?;
+    let header = match prepare(frame) {
+        Ok(prepared) => quarantine::open(&prepared.payload)?.0,
+        Err(error) => quarantine::Header { text: error.to_string(), labels: String::new(), ..stored },
+    };
     let header = summary.markers().renamed(frame.seq, header);
     Some(describe(frame.seq, &header, bytes.len() as u64, ROW_TEXT_BYTES_MAX))
 }
@@ -191,11 +199,16 @@ fn describe(id: u64, h: &quarantine::Header, bytes: u64, text_max: usize) -> Qua
 }
 
 /// Describes a quarantined item with its payload, or returns `None` if it does not exist. It updates `summary`.
-pub fn quarantine_show(view: &LogView, summary: &mut Summary, id: u64) -> io::Result<Option<QuarantineItemResponse>> {
+pub fn quarantine_show(
+    view: &LogView,
+    summary: &mut Summary,
+    id: u64,
+    prepare: Prepare<'_>,
+) -> io::Result<Option<QuarantineItemResponse>> {
     summary.update(view)?;
     let frame = frames(view, id.max(quarantine_start(view))).next().transpose()?;
     let frame = frame.filter(|frame| frame.seq == id && !summary.is_handled(frame));
-    Ok(frame.and_then(|frame| show(frame, summary)))
+    Ok(frame.as_ref().map(prepare).transpose()?.and_then(|frame| show(frame, summary)))
 }
 
 fn show(frame: Frame, summary: &Summary) -> Option<QuarantineItemResponse> {
@@ -242,24 +255,56 @@ pub fn with_payload(item: &DecodedItem) -> QuarantineItemResponse<&Payload> {
     QuarantineItemResponse { item: describe(item.id, &item.header, item.bytes, usize::MAX), payload: &item.payload }
 }
 
-/// Returns one page of an export: at least one stored frame from `from` on, and about `space` bytes. `next` is null on
-/// the last page.
-pub fn export_page(view: &LogView, from: u64, mut space: usize) -> ExportResponse {
+/// Returns the frames of a WAL from `from` on as they may be exported, and the ranges that cannot be. `summary` is
+/// that of the quarantine, whose resolved items are omitted.
+pub fn export<'a>(
+    view: &'a LogView,
+    from: u64,
+    prepare: Prepare<'a>,
+    summary: Option<&'a Summary>,
+) -> impl Iterator<Item = Result<ExportedFrame, UnreadableRange>> + 'a {
+    let from = if view.name == QUARANTINE { quarantine_start(view).max(from) } else { from };
+    view.walk(from).filter_map(move |found| match found {
+        Found::Unreadable(range) => Some(Err(unreadable(&view.name, &range))),
+        Found::Record(LocatedRecord { entry: Entry::Frame(frame), .. }) => {
+            let is_resolved = summary.is_some_and(|summary| summary.is_handled(&frame));
+            (!is_resolved).then(|| exported(&view.name, &frame, prepare))
+        }
+        Found::Record(_) => None,
+    })
+}
+
+fn exported(log: &str, frame: &Frame, prepare: Prepare<'_>) -> Result<ExportedFrame, UnreadableRange> {
+    match prepare(frame) {
+        Ok(prepared) => Ok(frame_json::exported(log, prepared)),
+        Err(error) => Err(UnreadableRange {
+            file: format!("{log} frames"),
+            from: frame.seq,
+            to: frame.seq + 1,
+            was_synced: true,
+            why: error.to_string(),
+        }),
+    }
+}
+
+/// Returns one page of an [`export`]: at least one frame, and about `space` bytes. `next` is null on the last page.
+pub fn export_page(
+    export: impl Iterator<Item = Result<ExportedFrame, UnreadableRange>>,
+    mut space: usize,
+) -> ExportResponse {
     let mut page = ExportResponse::default();
-    for found in view.walk(from) {
+    for found in export {
         match found {
-            Found::Unreadable(u) if page.unreadable.len() < wal::inspect::RANGES_MAX => {
-                page.unreadable.push(unreadable(&view.name, &u))
+            Ok(frame) if space == 0 => {
+                page.next = Some(frame.seq);
+                break;
             }
-            Found::Record(LocatedRecord { entry: Entry::Frame(frame), .. }) => {
-                if space == 0 {
-                    page.next = Some(frame.seq);
-                    break;
-                }
+            Ok(frame) => {
                 space = space.saturating_sub(frame.payload.len().max(1));
-                page.frames.push(frame_json::exported(&view.name, *frame));
+                page.frames.push(frame);
             }
-            _ => {}
+            Err(range) if page.unreadable.len() < wal::inspect::RANGES_MAX => page.unreadable.push(range),
+            Err(_) => {}
         }
     }
     page

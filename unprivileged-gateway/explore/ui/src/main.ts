@@ -4,7 +4,8 @@ import { Stream } from './api/stream';
 import { getJson } from './api/client';
 import type { ServicesResponse, StatusResponse } from './api/types';
 import { History } from './history';
-import { forgetToken, readRoute, routeOf } from './shell/router';
+import { readRoute, routeOf } from './shell/router';
+import { leaveWithSession, signInWithLink } from './shell/session';
 import { Shell } from './shell/shell';
 import { startTheme } from './theme';
 import { TimeWindow } from './timewindow';
@@ -19,9 +20,11 @@ async function beginWithServices(): Promise<void> {
     location.replace(routeOf('services'));
 }
 
-function start(): void {
+async function start(): Promise<void> {
   startTheme();
-  forgetToken();
+  // This listener comes before that of the pages, which would rewrite the link.
+  addEventListener('hashchange', () => void signInWithLink());
+  await signInWithLink();
   if (saved && !location.hash) window.history.replaceState(null, '', saved.route);
   const hasNoRoute = !location.hash;
   const stream = new Stream();
@@ -51,8 +54,9 @@ function start(): void {
     if (range !== time.range_s) load();
     range = time.range_s;
   });
+  leaveWithSession(stream);
   new Shell(app);
   stream.start();
 }
 
-start();
+void start();

@@ -72,3 +72,9 @@ export async function openPage(context, { width = 1440, height = 900, theme = 'd
 export function waitForText(page, text) {
   return page.getByText(text).filter({ visible: true }).first().waitFor();
 }
+
+/** Returns the token in the link that the gateway prints. */
+export const tokenOf = (link) => new URL(link).hash.replace('#token=', '');
+
+/** Gives a page or a context the session that the link would give it. */
+export const signIn = ({ request }, link) => request.post(new URL(link).origin, { form: { token: tokenOf(link) } });

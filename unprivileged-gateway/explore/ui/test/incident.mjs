@@ -8,6 +8,7 @@ import { createServer } from 'node:http';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { setTimeout } from 'node:timers/promises';
+import { tokenOf } from './browser.mjs';
 
 export const gateway = process.env.BULKHEAD_BIN_DIR && path.join(process.env.BULKHEAD_BIN_DIR, 'gateway');
 export const skip = gateway ? false : 'BULKHEAD_BIN_DIR is not set';
@@ -117,7 +118,7 @@ export async function startGateway({ hasView = true, sections, args = [], env } 
         resolve({ code: error?.code ?? 0, out, err }),
       ),
     );
-  const headers = { authorization: `Bearer ${new URL(url).searchParams.get('token')}` };
+  const headers = { authorization: `Bearer ${tokenOf(url)}` };
   const get = async (route) => (await fetch(`${new URL(url).origin}/api/v1/${route}`, { headers })).json();
   const stop = async () => {
     process.off('exit', kill);

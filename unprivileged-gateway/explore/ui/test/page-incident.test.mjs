@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { readFile, writeFile } from 'node:fs/promises';
 import { after, before, test } from 'node:test';
 import { axe } from './accessibility.mjs';
-import { findChromium, openPage, startBrowser, waitForText } from './browser.mjs';
+import { findChromium, openPage, signIn, startBrowser, waitForText } from './browser.mjs';
 import { FAILED, LARGE, line, skip, startIncident, until } from './incident.mjs';
 
 let incident, browser;
@@ -11,7 +11,7 @@ before(async () => {
   if (skip) return;
   incident = await startIncident();
   browser = await startBrowser(await findChromium());
-  await browser.context.request.get(incident.url);
+  await signIn(browser.context, incident.url);
 });
 after(() => Promise.all([browser?.close(), incident?.stop()]));
 

@@ -6,7 +6,7 @@ import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { after, before, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
-import { findChromium, openPage, startBrowser } from './browser.mjs';
+import { findChromium, openPage, signIn, startBrowser, tokenOf } from './browser.mjs';
 
 const root = path.resolve(path.dirname(fileURLToPath(import.meta.url)), '../../../..');
 const bin = process.env.BULKHEAD_BIN_DIR && path.join(process.env.BULKHEAD_BIN_DIR, 'gateway');
@@ -150,7 +150,7 @@ function need(t, why) {
 
 async function visit(hash, check) {
   const { page, errors } = await openPage(browser.context);
-  await page.request.get(at.page);
+  await signIn(page, at.page);
   await page.goto(`${new URL(at.page).origin}/${hash}`);
   await check(page);
   assert.deepEqual(errors, [], 'unexpected console error, script error or request to another host');
@@ -338,7 +338,7 @@ test('a stage that has matched nothing is marked', { skip }, () =>
 test('programs of this machine appear in a flame graph', { skip }, async (t) => {
   if (!need(t, noProbe)) return;
   const { features } = await fetch(`${new URL(at.page).origin}/api/v1/probe`, {
-    headers: { authorization: `Bearer ${new URL(at.page).searchParams.get('token')}` },
+    headers: { authorization: `Bearer ${tokenOf(at.page)}` },
   }).then(async (r) => (await r.json()).hello);
   const off = features.find((f) => f.name === 'cpu' && !f.on);
   if (off) {
@@ -359,6 +359,6 @@ test('the active configuration is shown with the layer of each value', { skip },
     await page.getByTestId('config').waitFor();
     await page.getByRole('button', { name: 'All', exact: true }).click();
     await page.locator('.cfg .ln', { hasText: 'scrape' }).first().waitFor();
-    assert.doesNotMatch(await page.locator('main').innerText(), new RegExp(new URL(at.page).searchParams.get('token')));
+    assert.doesNotMatch(await page.locator('main').innerText(), new RegExp(tokenOf(at.page)));
   }),
 );

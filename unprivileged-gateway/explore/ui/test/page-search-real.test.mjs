@@ -1,7 +1,7 @@
 // Tests the pages against the search of a real gateway. It has no local view, so every result comes from its WALs.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { findChromium, openPage, startBrowser, waitForText } from './browser.mjs';
+import { findChromium, openPage, signIn, startBrowser, waitForText } from './browser.mjs';
 import { FAILED, LARGE, line, skip, startIncident } from './incident.mjs';
 
 let incident, browser;
@@ -9,7 +9,7 @@ before(async () => {
   if (skip) return;
   incident = await startIncident({ hasView: false });
   browser = await startBrowser(await findChromium());
-  await browser.context.request.get(incident.url);
+  await signIn(browser.context, incident.url);
 });
 after(() => Promise.all([browser?.close(), incident?.stop()]));
 

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { axe } from './accessibility.mjs';
-import { openPage, waitForText } from './browser.mjs';
+import { openPage, signIn, waitForText } from './browser.mjs';
 import { DEPLOY_S, ROLLBACK_S, startHotel } from './hotel.mjs';
 import { skip } from './incident.mjs';
 import { browser, id } from './stage.mjs';
@@ -12,7 +12,7 @@ before(async () => (hotel = !skip && (await startHotel())));
 after(() => hotel && hotel.stop());
 
 async function visit(route, run) {
-  await browser.context.request.get(hotel.url);
+  await signIn(browser.context, hotel.url);
   const { page, errors } = await openPage(browser.context);
   await page.goto(`${new URL(hotel.url).origin}/#/${route}`);
   await run(page, (text) => waitForText(page, text));

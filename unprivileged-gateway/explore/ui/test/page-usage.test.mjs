@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { axe } from './accessibility.mjs';
-import { findChromium, openPage, startBrowser } from './browser.mjs';
+import { findChromium, openPage, signIn, startBrowser } from './browser.mjs';
 import { line, skip, startIncident } from './incident.mjs';
 
 const MARKUP = '<img src=x onerror=alert()>';
@@ -12,7 +12,7 @@ before(async () => {
   if (skip) return;
   incident = await startIncident({ hasView: false, moreLogs: { forum: [line(0, MARKUP)] } });
   browser = await startBrowser(await findChromium());
-  await browser.context.request.get(incident.url);
+  await signIn(browser.context, incident.url);
 });
 after(() => Promise.all([browser?.close(), incident?.stop()]));
 

@@ -1,7 +1,7 @@
 // Shared setup of the browser tests. A file has one browser and one gateway of each kind, and a test has its own tab.
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
-import { findChromium, openPage, startBrowser, WAIT_MAX_MS } from './browser.mjs';
+import { WAIT_MAX_MS, findChromium, openPage, signIn, startBrowser } from './browser.mjs';
 import { SCENARIOS } from './scenarios.mjs';
 import { violationsOf } from './schema.mjs';
 
@@ -93,7 +93,7 @@ export async function on(scenario, route, options, run) {
   const api = new Api(shared.gateway, edits);
   const { page, errors } = await openPage(browser.context, options);
   try {
-    await page.request.get(api.gateway.url);
+    await signIn(page, api.gateway.url);
     await api.attach(page);
     await options.prepare?.(api, page);
     await page.goto(`${api.url}/#/${route}`);

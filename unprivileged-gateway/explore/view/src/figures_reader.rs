@@ -25,6 +25,7 @@ const SAVE_EVERY: Duration = Duration::from_secs(60);
 pub(super) struct FiguresReader {
     /// The directory of the saved baselines.
     pub(super) directory: PathBuf,
+    pub(super) outlet: store::Outlet,
     /// The shards of the traces WAL.
     pub(super) logs: Vec<Log>,
     pub(super) subscription: Subscription,
@@ -70,11 +71,12 @@ impl FiguresReader {
             // The reader of the spans reports a WAL that cannot be read.
             let Some(items) = reader.read(BATCH_BYTES).ok().filter(|items| !items.is_empty()) else { break };
             let frames = items.iter().filter_map(|(shard, item)| Some((&self.logs[*shard], item.frame()?)));
-            for (_, frame) in frames.filter(|(log, frame)| is_recent_original(log, frame)) {
+            for (log, frame) in frames.filter(|(log, frame)| is_recent_original(log, frame)) {
                 if frame.appended_at >= self.subscription.since() {
                     break 'frames;
                 }
-                let Ok(decoded) = frame_codec::open(frame) else { continue };
+                let Ok(prepared) = self.outlet.prepare(log.name(), frame) else { continue };
+                let Ok(decoded) = frame_codec::open(&prepared) else { continue };
                 if decoded.kind == FrameKind::OtlpTraces {
                     analyzer.read(&Input::new(&decoded.raw, &decoded.intake_meta), frame.appended_at);
                 }

@@ -63,6 +63,7 @@ use disk::Storage;
 use disk::recent::{OwnSpans, SeenTraces, Window};
 use metrics::Metrics;
 use model::envelope::IntakeMetadata;
+use model::signal::Signal;
 use parking_lot::{Mutex, MutexGuard};
 use profiles::Profiles;
 use std::sync::Arc;
@@ -170,6 +171,15 @@ impl View {
     /// Sets the WALs from which recent lines and spans are read, and the labels of their files.
     fn read_from(&self, storage: Storage) {
         *self.0.storage.lock() = storage;
+    }
+
+    /// Forgets the texts that it has copied from the records of a signal.
+    fn forget(&self, signal: Signal) {
+        match signal {
+            Signal::Logs | Signal::Traces => self.forget_services(),
+            Signal::Metrics => self.buffers().metrics.expire(u64::MAX),
+            Signal::Profiles => self.buffers().profiles.expire(u64::MAX),
+        }
     }
 
     /// Sets how OTLP metrics become series. Call it before the first frame of metrics.
@@ -384,9 +394,7 @@ impl SignalBuffers {
         while self.own_spans.oldest().is_some_and(|at| at < before) {
             self.own_spans.pop();
         }
-        while self.profiles.oldest().is_some_and(|at| at < before) {
-            self.profiles.pop();
-        }
+        self.profiles.expire(before);
     }
 }
 

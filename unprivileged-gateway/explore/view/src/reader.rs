@@ -64,8 +64,11 @@ impl Readers {
             view.translate_with(options);
 
             let storage = Storage::of(&store, &config);
-            view.restore_baselines(&storage.directory);
+            let directory = storage.directory.clone();
             view.read_from(storage);
+            view.restore_baselines(&directory);
+            let view = view.clone();
+            store.on_forget(Box::new(move |signal| view.forget(signal)));
         }
         Readers { config, store, derived, view, searcher, has_started: AtomicBool::new(false) }
     }
@@ -95,6 +98,7 @@ impl Readers {
         if let Some(view) = view {
             let figures = FiguresReader {
                 directory: Storage::of(store, &config).directory,
+                outlet: store.outlet().clone(),
                 logs: store.shards(Signal::Traces).iter().map(|shard| shard.log.clone()).collect(),
                 subscription: self.derived.subscribe_to_spans(),
                 view: view.clone(),
@@ -266,7 +270,7 @@ impl ViewReader {
                     }
                 }
                 (None, Some(pass)) => pass.skip(*shard),
-                (Some(frame), None) if is_recent => self.copy_to_view(frame),
+                (Some(frame), None) if is_recent => self.copy_to_view(*shard, frame),
                 (_, None) => {}
             }
         }
@@ -276,12 +280,16 @@ impl ViewReader {
         }
     }
 
-    fn copy_to_view(&mut self, frame: &Frame) {
+    fn copy_to_view(&mut self, shard: usize, frame: &Frame) {
         let Some(view) = &self.view else { return };
 
         // The view needs increasing numbers. Sequence numbers of shards overlap, so the time is used instead.
         self.number = if self.shards.len() == 1 { frame.seq } else { frame.appended_at.max(self.number + 1) };
-        let DecodedFrame { kind, intake_meta, raw } = match frame_codec::open(frame) {
+        let prepared = match self.store.outlet().prepare(self.shards[shard].log.name(), frame) {
+            Ok(prepared) => prepared,
+            Err(e) => return tracing::warn!(seq = frame.seq, error = %e, "skipped a frame in the local view"),
+        };
+        let DecodedFrame { kind, intake_meta, raw } = match frame_codec::open(&prepared) {
             Ok(decoded) => decoded,
             Err(e) => return tracing::warn!(seq = frame.seq, error = %e, "skipped a frame in the local view"),
         };

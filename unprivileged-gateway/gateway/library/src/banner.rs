@@ -16,7 +16,7 @@ pub(crate) fn link(config: &Config, base: &str, token: &Secret) -> String {
         return format!("{base}/");
     }
     if may_show_token() {
-        return format!("{base}/?token={}", token.expose());
+        return format!("{base}/#token={}", token.expose());
     }
     format!("{base}/ (the token is in {})", config.storage.path.join(admin::TOKEN_FILE).display())
 }

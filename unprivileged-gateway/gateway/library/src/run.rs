@@ -496,9 +496,10 @@ impl AdminListener {
             Some(files) => Some(tls::Server::load(files, &[tls::ALPN_HTTP1]).map_err(unavailable)?),
             None => None,
         };
-        let token = admin::token(&loaded.config.storage.path).map_err(|e| Failure(Exit::Storage, e.to_string()))?;
+        let token = admin::GeneratedToken::open(&loaded.config.storage.path);
+        let token = Arc::new(token.map_err(|e| Failure(Exit::Storage, e.to_string()))?);
         let base = format!("{}://{address}", if tls.is_some() { "https" } else { "http" });
-        let url = crate::banner::link(&loaded.config, &base, &token);
+        let url = crate::banner::link(&loaded.config, &base, &token.latest());
         reloads.change(|config_status| config_status.ui_address = Some(base.clone()));
 
         let role = if cluster.is_alone() { "node" } else { "cluster" };

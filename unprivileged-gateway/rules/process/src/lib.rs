@@ -60,6 +60,7 @@ pub use kinds::transform::StatementGroup;
 pub use label_values::LABEL_VALUES_MAX;
 pub use metrics::sum::Overflow;
 pub use secrets::detectors::DETECTORS;
+pub use secrets::names::NamePattern;
 pub use tally::{Exceeded, RuleCounts, Step, StepResult, Tally};
 
 use expression::Condition;
@@ -278,8 +279,8 @@ pub enum Input {
     /// Records that show all their fields.
     #[default]
     Whole,
-    /// Stored records that have passed a parser.
-    Parsed,
+    /// Stored records. Parsers read them again, but only so that conditions can test their fields.
+    Stored,
     /// The records of a request to a backend.
     Sent,
 }
@@ -386,7 +387,7 @@ impl StagePipeline {
     #[inline]
     pub fn frame_fields<'a>(&self, source: &'a str, intake_meta: &'a IntakeMetadata) -> FrameFields<'a> {
         FrameFields {
-            lacks_parsed_fields: self.input == Input::Parsed,
+            is_stored: self.input != Input::Whole,
             sent_as: (self.input == Input::Sent).then_some(&intake_meta.tenant),
             ..FrameFields::of(source, intake_meta)
         }

@@ -322,10 +322,7 @@ impl<'a> FileRules<'a> {
     pub fn apply_to_stored<'r>(&self, record: Record<'r>) -> Record<'r> {
         let mut draft = Draft::received(record, self.source.frame.received_at);
         if let Some(parser) = self.source.parser.filter(|parser| parser.reads_fields()) {
-            let parsed = parser.parse(&draft.record.text, draft.reference, None, &mut History::default());
-            for fields in [parsed.labels, parsed.metadata, parsed.matched] {
-                draft.matched.extend(fields);
-            }
+            draft.matched = crate::kinds::parse::fields_of_stored(parser, &draft.record.text);
         }
         self.apply_stages(&mut draft, &mut Tally::default());
         draft.record

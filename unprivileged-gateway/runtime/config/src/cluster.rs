@@ -73,6 +73,13 @@ pub enum Transport {
     Http,
 }
 
+impl crate::Config {
+    /// Returns the file with the key that all members share, if this gateway is a member and has one.
+    pub fn cluster_key_file(&self) -> Option<&std::path::Path> {
+        self.cluster.as_ref().filter(|cluster| cluster.enabled)?.key_file.as_deref()
+    }
+}
+
 impl Default for Cluster {
     fn default() -> Cluster {
         Cluster {

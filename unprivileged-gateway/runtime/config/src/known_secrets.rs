@@ -50,6 +50,8 @@ impl Config {
             mask.add_file(job.route.proxy_password_file.as_deref());
         }
         mask.add_file(self.http.read_token_file.as_deref());
+        mask.add_file(self.http.fleet_key_file.as_deref());
+        mask.add_file(self.fleet.as_ref().and_then(|fleet| fleet.key_file.as_deref()));
         mask.add_file(self.fleet.as_ref().and_then(|fleet| fleet.bearer_file.as_deref()));
         mask.add_file(self.cluster.as_ref().and_then(|cluster| cluster.key_file.as_deref()));
         mask

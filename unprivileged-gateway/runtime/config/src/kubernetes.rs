@@ -153,7 +153,7 @@ pub struct Monitors {
     /// escape them as Prometheus does.
     pub names: Names,
     /// Whether objects may name files of the gateway (`bearerTokenFile`, `caFile`, `certFile`, `keyFile`,
-    /// `fileSDConfigs`), whose content they can send to any target. If not set, only objects in trusted namespaces may.
+    /// `fileSDConfigs`), whose content they can send to any target. Defaults to those in trusted namespaces.
     /// `true` allows it in all namespaces, and `false` in none. A value in one section applies to all four kinds of
     /// object, and `false` takes precedence.
     #[serde(skip_serializing_if = "Option::is_none")]

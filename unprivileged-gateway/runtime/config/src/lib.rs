@@ -328,7 +328,11 @@ pub struct Fleet {
     /// name.
     #[schemars(extend("format" = "url"))]
     pub url: String,
-    /// The file that contains the token for their `http.auth`. If not set, no token is sent.
+    /// A file with the key of their `http.fleet_key_file`, which encrypts the reports and the queries.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<PathText>")]
+    pub key_file: Option<PathBuf>,
+    /// A file with the token of their `http.auth`, instead of the key. It allows everything, and is sent with each report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<PathText>")]
     pub bearer_file: Option<PathBuf>,
@@ -364,6 +368,11 @@ pub struct Http {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<PathText>")]
     pub read_token_file: Option<PathBuf>,
+    /// A file with the key of the nodes that report to this gateway, of at least 32 characters. It allows only
+    /// reporting, and responding to queries.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<PathText>")]
+    pub fleet_key_file: Option<PathBuf>,
     /// Set this to `true` on a trusted network to suppress the warning about credentials without `tls`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allow_cleartext: bool,
@@ -386,6 +395,7 @@ impl Default for Http {
             tls: None,
             auth: Auth::Unset,
             read_token_file: None,
+            fleet_key_file: None,
             allow_cleartext: false,
         }
     }

@@ -373,13 +373,6 @@ impl Stage {
         groups
     }
 
-    /// Makes `with: hash` use no key.
-    pub fn forget_key_file(&mut self) {
-        if let Some(redact) = &mut self.redact {
-            redact.remove(KEY_FILE);
-        }
-    }
-
     /// Returns the fraction that `sample` keeps, from 0 to 1.
     pub fn share(&self) -> Option<f64> {
         share(self.sample.as_ref()?)
@@ -458,7 +451,7 @@ impl Stage {
         let with = with.filter(|with| matches!(with, Redacted::Text(text) if text.contains('$')));
         let mut keeps = |thing: [&str; 3]| {
             let text = serde_json::to_vec(&(thing, &self.chosen, with)).unwrap_or_default();
-            // The fingerprints 0 and 1 have meanings of their own.
+            // Stored marks may have 0 and 1, which stand for no stage.
             is_wanted((xxhash_rust::xxh3::xxh3_64(&text) as u32).max(2))
         };
         let mut stage = self.clone();

@@ -101,6 +101,11 @@ impl Usage {
         *sender.exposed.as_mut().unwrap_or(&mut unexposed[signal as usize]) += amount;
     }
 
+    /// Forgets the names of the senders of a signal, with their amounts.
+    pub fn forget(&self, signal: Signal) {
+        self.senders.lock().by_hash.retain(|_, sender| sender.signal != signal);
+    }
+
     /// Returns the totals by signal and one of the [`DIMENSIONS`], highest rate first.
     pub fn rows(&self, dimension: usize, started_ms: u64, now_ms: u64) -> Vec<SenderUsage> {
         let seconds = now_ms.saturating_sub(started_ms).clamp(1000, MINUTE_MS + now_ms % MINUTE_MS) as f64 / 1000.0;

@@ -98,11 +98,15 @@ pub fn with_metadata(frame: Frame, change: impl FnOnce(&mut IntakeMetadata) -> b
     if !change(&mut decoded.intake_meta) {
         return frame;
     }
+    with_content(&frame, &decoded)
+}
 
-    let raw = decoded.encode();
+/// Returns a frame with another content, which is compressed if the old one was.
+pub fn with_content(frame: &Frame, content: &DecodedFrame) -> Frame {
+    let raw = content.encode();
     let raw_len = raw.len() as u32;
     let (codec, payload) = recompress(frame.codec, raw);
-    Frame { codec, raw_len, payload, ..frame }
+    Frame { codec, raw_len, payload, original: None, location: None, ..frame.clone() }
 }
 
 #[cfg(test)]

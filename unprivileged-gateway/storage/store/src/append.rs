@@ -75,6 +75,8 @@ pub(crate) struct Extras<'a> {
     pub(crate) after: Option<Receipt>,
     /// The payload of a second frame in the same commit, for the journal of sums and other derived metrics.
     pub(crate) companion: Option<&'a [u8]>,
+    /// The fingerprints that its records have passed; see [`crate::hiding`].
+    pub(crate) passed: &'a [u32],
 }
 
 impl Store {
@@ -85,14 +87,12 @@ impl Store {
         incoming: &IncomingFrame,
         companion: &[u8],
     ) -> Result<AppendResult, Refusal> {
-        let hidden = self.hiding().mark_of_derived(incoming);
-        let header = model::envelope::header_with_hidden(incoming.kind, &incoming.intake_meta, hidden.as_deref());
-        let appended = self.append_frame(
-            signal_log,
-            incoming,
-            &header,
-            Extras { companion: Some(companion), ..Extras::default() },
-        )?;
+        let stages = self.outlet().hiding.stages();
+        let passed = stages.hiding.marks.of(incoming.signal);
+        let mark = self.outlet().hiding.stored_mark(incoming.signal, passed);
+        let header = model::envelope::header_with_hidden(incoming.kind, &incoming.intake_meta, mark);
+        let extras = Extras { companion: Some(companion), passed, ..Extras::default() };
+        let appended = self.append_frame(signal_log, incoming, &header, extras)?;
         crate::usage::count(incoming, self.0.telemetry.usage());
         Ok(appended)
     }
@@ -103,7 +103,7 @@ impl Store {
         signal_log: &SignalLog,
         incoming: &IncomingFrame,
         header: &[u8],
-        Extras { original, after, companion }: Extras<'_>,
+        Extras { original, after, companion, passed }: Extras<'_>,
     ) -> Result<AppendResult, Refusal> {
         // Stages may have made the records smaller, and readers must accept every frame that is acknowledged.
         if incoming.body.iter().any(|part| incoming.kind.has_too_many_records(part)) {
@@ -140,14 +140,25 @@ impl Store {
             original: if signal_log.keeps_originals.load(Ordering::Relaxed) { original } else { None },
         };
 
-        let appended = match companion {
-            Some(companion) => signal_log.log.append_with(frame, companion),
-            None => signal_log.log.append(frame),
-        };
+        let appended = self.append_passed(signal_log, frame, companion, passed);
         let appended = appended.map_err(|refused| self.refusal(signal_log, &refused))?;
         signal_log.committer.wake(signal_log.log.pending().bytes, incoming.source.is_urgent());
 
         Ok(AppendResult::of(signal_log, appended))
+    }
+
+    /// Appends a frame whose records have passed these fingerprints, and its [`Extras::companion`].
+    pub(crate) fn append_passed(
+        &self,
+        SignalLog { signal, log, .. }: &SignalLog,
+        frame: NewFrame<'_>,
+        companion: Option<&[u8]>,
+        passed: &[u32],
+    ) -> Result<Appended, Refused> {
+        self.outlet().hiding.append(*signal, log, passed, || match companion {
+            Some(companion) => log.append_with(frame, companion),
+            None => log.append(frame),
+        })
     }
 
     pub(crate) fn outcome(&self, receipt: Receipt) -> Outcome {

@@ -3,14 +3,14 @@
 //!
 //! Invariant: a rejected record has an outcome only when the quarantine has synced it, or an operator's rule drops it.
 
-use crate::hiding::Hiding;
 use crate::incoming::RefusalReason;
 use crate::recipient::Recipient;
 use crate::saved_state::{CANNOT_READ, READ_RETRY_DELAY};
 use crate::unset_clock::UnsetClock;
-use crate::{DropRule, INTAKE_OFF, Ledger, Outcome, QUARANTINE_FULL, QuarantineItem, QuarantineLog, Store};
+use crate::{DropRule, INTAKE_OFF, Ledger, Outcome, Outlet, QUARANTINE_FULL, QuarantineItem, QuarantineLog, Store};
 use config::OnQuarantineFull;
 use retry::Backoff;
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -21,12 +21,23 @@ use wal::{Frame, ReadBatch, Reader, Skipped};
 const GRACE: Duration = Duration::from_secs(1);
 const CHECK_SPACE_EVERY: Duration = Duration::from_secs(1);
 
+/// What happens to the frames of a read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// They are encoded as they are, so they are returned as they may leave.
+    Send,
+    /// They are split by their stored values, and each part must then pass [`Backlog::prepare_part`].
+    Route,
+}
+
 /// The backlog of one destination in one WAL. It is cheap to clone.
 #[derive(Clone)]
 pub struct Backlog {
     ledger: Arc<Ledger>,
     unset_clock: Arc<UnsetClock>,
-    hiding: Arc<Hiding>,
+    outlet: Outlet,
+    /// The name of the WAL.
+    log: Arc<str>,
     /// The frame that was last found to wait for the clock.
     waiting_frame: Arc<AtomicU64>,
     quarantine: QuarantineLog,
@@ -43,9 +54,10 @@ impl Backlog {
     ) -> Backlog {
         let (unset_clock, quarantine) = (store.unset_clock().clone(), store.quarantine().clone());
         Backlog {
+            log: store.shards(ledger.signal)[ledger.shard].log.name().into(),
             ledger,
             unset_clock,
-            hiding: store.hiding().clone(),
+            outlet: store.outlet().clone(),
             waiting_frame: Arc::new(u64::MAX.into()),
             quarantine,
             on_quarantine_full,
@@ -53,42 +65,49 @@ impl Backlog {
         }
     }
 
-    /// Reads about `bytes`, with the true times and without what the stages hide. Returns `None` after a failure, which
-    /// it reports itself, and while the next frame waits for the clock. The caller then retries after
-    /// [`READ_RETRY_DELAY`].
-    pub fn read(&self, reader: &mut Reader, bytes: usize) -> Option<ReadBatch> {
+    /// Reads about `bytes`. Returns `None` after a failure, which it reports itself, and while the next frame waits for
+    /// the clock. The caller then retries after [`READ_RETRY_DELAY`].
+    pub fn read(&self, reader: &mut Reader, bytes: usize, purpose: Purpose) -> Option<ReadBatch> {
         if self.unset_clock.is_waiting() && reader.position() == self.waiting_frame.load(Relaxed) {
             return None;
         }
-        match reader.read(bytes) {
-            Ok(mut batch) => {
-                let waits = self.unset_clock.correct_or_stop(&mut batch, reader);
-                if waits {
-                    self.waiting_frame.store(reader.position(), Relaxed);
-                }
-                if !self.hide_or_stop(&mut batch, reader) && !waits {
-                    return Some(batch);
-                }
-                (!batch.frames.is_empty() || !batch.skipped.is_empty()).then_some(batch)
-            }
-            Err(error) => {
-                self.ledger.failed(format!("{CANNOT_READ} the WAL: {error}"), READ_RETRY_DELAY);
-                None
-            }
-        }
+        let report = |error: &_| self.ledger.failed(format!("{CANNOT_READ} the WAL: {error}"), READ_RETRY_DELAY);
+        let mut batch = reader.read(bytes).inspect_err(report).ok()?;
+
+        let Some(held_at) = batch.frames.iter_mut().position(|frame| !self.prepare(frame, purpose)) else {
+            return Some(batch);
+        };
+        reader.return_to(&batch.frames[held_at]);
+        batch.frames.truncate(held_at);
+        (!batch.frames.is_empty() || !batch.skipped.is_empty()).then_some(batch)
     }
 
-    /// If a frame cannot pass the stages, the batch ends before it, the reader returns to it, and the result is true.
-    fn hide_or_stop(&self, batch: &mut ReadBatch, reader: &mut Reader) -> bool {
-        for (at, frame) in batch.frames.iter_mut().enumerate() {
-            if let Err(why) = self.hiding.hide(self.ledger.signal, frame) {
-                self.ledger.failed(format!("{why}; shorten the stage's `with`"), READ_RETRY_DELAY);
-                reader.return_to(frame);
-                batch.frames.truncate(at);
-                return true;
+    /// Returns false if the frame cannot leave yet.
+    fn prepare(&self, frame: &mut Frame, purpose: Purpose) -> bool {
+        if self.unset_clock.delays(frame) {
+            self.waiting_frame.store(frame.seq, Relaxed);
+            return false;
+        }
+        // A frame for a route is prepared too, because its parts can no longer wait if they fail.
+        match (self.outlet.prepare(&self.log, frame), purpose) {
+            (Ok(Cow::Borrowed(_)), _) => {}
+            (Ok(Cow::Owned(prepared)), Purpose::Send) => *frame = prepared,
+            (Ok(Cow::Owned(_)), Purpose::Route) => *frame = self.outlet.with_true_times(frame).into_owned(),
+            (Err(error), _) => {
+                self.ledger.failed(format!("{error}; shorten the stage's `with`"), READ_RETRY_DELAY);
+                return false;
             }
         }
-        false
+        true
+    }
+
+    /// Prepares what a route has made of frames that were read with [`Purpose::Route`], the oldest being `first_seq`.
+    /// Returns whether that has changed it.
+    pub fn prepare_part(&self, first_seq: u64, part: &mut Frame) -> bool {
+        let prepared = self.outlet.prepare_part(&self.log, first_seq, part);
+        let Cow::Owned(prepared) = prepared.expect("the whole frame has passed the same stages") else { return false };
+        *part = prepared;
+        true
     }
 
     pub fn report_gap(&self, gap: &Skipped) {

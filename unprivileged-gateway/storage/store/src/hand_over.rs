@@ -7,16 +7,21 @@
 //! Invariants: the cursor of a destination passes a frame only if the successor has synced it for that destination, and
 //! the successor sends the frame to no other.
 
+pub use crate::handed_frames::OutgoingError;
+
+use crate::handed_frames::HandedFrames;
 use crate::handed_rules::HandedRules;
 use crate::incoming::{Refusal, RefusalReason, unavailable};
 use crate::ledger::{CursorStep, Outcome};
 use crate::reader::progress::ProgressFiles;
-use crate::{INTAKE_OFF, Releases, Role, SignalLog, Store};
+use crate::{CannotHide, INTAKE_OFF, Releases, Role, SignalLog, Store};
 use model::signal::Signal;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use telemetry::now_ns;
-use wal::{CursorAdvance, DestinationId, EpochRange, HandOverItem, HandOverReader, InvalidAck, Log, NodeId, ReadError};
+use wal::{
+    CursorAdvance, DestinationId, EpochRange, Frame, HandOverItem, HandOverReader, InvalidAck, Log, NodeId, ReadError,
+};
 
 /// A destination of one signal in the successor's configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,22 +30,30 @@ pub struct Offer {
     pub id: DestinationId,
     /// Its previous name, or an empty string.
     pub was: String,
+    /// The fingerprints of the successor's stages for the signal, or the first [`OFFERED_FINGERPRINTS_MAX`] of them.
+    pub hidden: Vec<u32>,
 }
+
+/// An offer with this many fingerprints still fits into one message.
+const OFFERED_FINGERPRINTS_MAX: usize = 120;
 
 /// Which backlogs one successor takes, and under which names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Agreement {
     renamed: BTreeMap<(Signal, DestinationId), DestinationId>,
     refused: BTreeSet<(Signal, DestinationId)>,
+    /// The fingerprints of the successor's stages.
+    hidden: BTreeMap<Signal, Vec<u32>>,
 }
 
 impl Agreement {
     /// The backlog of a destination that the leaving member itself no longer has is always taken, because the successor
     /// keeps it in the same way.
     pub fn new(store: &Store, offers: &[Offer]) -> Agreement {
-        let mut agreement = Agreement::default();
+        let hidden = offers.iter().map(|offer| (offer.signal, offer.hidden.clone())).collect();
+        let mut agreement = Agreement { hidden, ..Agreement::default() };
         let own = store.offers();
-        for Offer { signal, id, was } in &own {
+        for Offer { signal, id, was, .. } in &own {
             let theirs: Vec<&Offer> =
                 offers.iter().filter(|offer| offer.signal == *signal && offer.id.kind() == id.kind()).collect();
             if theirs.iter().any(|offer| offer.id == *id) {
@@ -102,6 +115,10 @@ pub struct Outgoing<'a> {
     names: Vec<DestinationId>,
     /// The rules to write into each frame, for those destinations that have already passed it.
     rules: Option<HandedRules>,
+    /// This is `None` for the quarantine.
+    frames: Option<HandedFrames>,
+    /// The fingerprints of the successor's stages.
+    of_successor: Vec<u32>,
 }
 
 impl<'a> Outgoing<'a> {
@@ -111,13 +128,17 @@ impl<'a> Outgoing<'a> {
             HandOverReader::of(&shard.log, |id| Role::of(id) != Role::View && !agreement.refused.contains(&key(id)));
         let names = reader.destinations().map(|id| agreement.renamed.get(&key(id)).unwrap_or(id).clone()).collect();
         let rules = (shard.signal != Signal::Metrics).then(|| HandedRules::of(releases, shard));
-        Outgoing { store: releases.store(), log: &shard.log, shard: Some(shard), reader, names, rules }
+        let store = releases.store();
+        let of_successor = agreement.hidden.get(&shard.signal).cloned().unwrap_or_default();
+        let frames = Some(HandedFrames::new(store.outlet(), shard, reader.destinations()));
+        Outgoing { store, log: &shard.log, shard: Some(shard), reader, names, rules, frames, of_successor }
     }
 
     pub fn of_quarantine(store: &'a Store) -> Outgoing<'a> {
         let log = store.quarantine().log();
         let reader = HandOverReader::of(log, |_| true);
-        Outgoing { store, log, shard: None, names: reader.destinations().cloned().collect(), reader, rules: None }
+        let names = reader.destinations().cloned().collect();
+        Outgoing { store, log, shard: None, names, reader, rules: None, frames: None, of_successor: Vec::new() }
     }
 
     pub fn name(&self) -> &str {
@@ -146,16 +167,27 @@ impl<'a> Outgoing<'a> {
         self.reader.open()
     }
 
-    pub fn next_item(&mut self) -> Result<HandOverItem, ReadError> {
-        Ok(match (self.reader.next_item()?, self.signal()) {
-            (HandOverItem::Frame { mut frame, done }, Some(signal)) => {
-                if let Some(rules) = &self.rules {
-                    frame = rules.prepare(frame);
-                }
-                HandOverItem::Frame { frame: self.store.hiding().for_member(signal, frame), done }
-            }
-            (item, _) => item,
-        })
+    pub fn next_item(&mut self) -> Result<HandOverItem, OutgoingError> {
+        let (mut frame, done) = match self.reader.next_item()? {
+            HandOverItem::Frame { frame, done } => (frame, done),
+            other => return Ok(other),
+        };
+        if let Some(rules) = &self.rules {
+            frame = rules.prepare(frame);
+        }
+        let frame = match &self.frames {
+            Some(frames) => frames.prepare(&frame, done, &self.of_successor)?,
+            None => self.prepare_item(frame)?,
+        };
+        Ok(HandOverItem::Frame { frame, done })
+    }
+
+    fn prepare_item(&self, frame: Frame) -> Result<Frame, CannotHide> {
+        // A marker names a resolved item by the hash of its bytes, so a changed one would be replayed again.
+        if self.store.quarantine().summary().is_handled(&frame) {
+            return Ok(frame);
+        }
+        Ok(self.store.outlet().prepare(self.log.name(), &frame)?.into_owned())
     }
 
     /// Passes the frames below `upto`, which the successor has synced.
@@ -230,13 +262,16 @@ impl Incoming {
 impl Store {
     /// Lists the destinations whose backlogs this member takes.
     pub fn offers(&self) -> Vec<Offer> {
+        let stages = self.outlet().hiding.stages();
         let mut offers = Vec::new();
         for shard in self.logs().filter(|shard| shard.shard == 0) {
+            let mut hidden = stages.hiding.marks.of(shard.signal).to_vec();
+            hidden.truncate(OFFERED_FINGERPRINTS_MAX);
             for destination in
                 shard.configured.load().iter().filter(|destination| Role::of_kind(&destination.kind) != Role::View)
             {
                 let was = destination.was.clone().unwrap_or_default();
-                offers.push(Offer { signal: shard.signal, id: destination.id(), was });
+                offers.push(Offer { signal: shard.signal, id: destination.id(), was, hidden: hidden.clone() });
             }
         }
         offers

@@ -7,8 +7,9 @@
 //! Invariants: history never fills a WAL in which it cannot be deleted. A member that starts on its volume again does
 //! not search the segments that it has handed over, so no record counts twice.
 
+use crate::hand_over::Offer;
+use crate::handed_frames::HandedFrames;
 use crate::handed_rules::HandedRules;
-use crate::hiding::Hiding;
 use crate::incoming::{Refusal, RefusalReason, unavailable};
 use crate::release::is_copy;
 use crate::{Releases, Role, SignalLog, Store, view_id};
@@ -52,7 +53,7 @@ pub struct History {
     /// The position of each destination before the backlog was handed over.
     cursors: Vec<(DestinationId, u64)>,
     rules: Arc<HandedRules>,
-    hiding: Arc<Hiding>,
+    frames: Arc<HandedFrames>,
     /// The segments that the successor does not have yet, oldest first.
     remaining: Vec<SegmentInfo>,
     /// The oldest segment that the successor has synced.
@@ -71,14 +72,16 @@ impl History {
         let log = shard.log.clone();
         let stats = log.stats();
         let destinations = stats.destinations.into_iter().filter(|destination| Role::of(&destination.id) != Role::View);
+        let cursors = Vec::from_iter(destinations.map(|destination| (destination.id, destination.cursor.seq)));
+        let frames = HandedFrames::new(releases.store().outlet(), shard, cursors.iter().map(|(id, _)| id));
         let mut remaining = log.segments();
         remaining.retain(|segment| !log.is_handed_over(segment.seqs.end - 1));
         History {
             signal: shard.signal,
             shard: shard.shard,
-            cursors: destinations.map(|destination| (destination.id, destination.cursor.seq)).collect(),
+            cursors,
             rules: Arc::new(HandedRules::of(releases, shard)),
-            hiding: releases.store().hiding().clone(),
+            frames: Arc::new(frames),
             end_seq: remaining.last().map_or(0, |segment| segment.seqs.end),
             remaining,
             taken: None,
@@ -92,13 +95,20 @@ impl History {
         self.remaining.iter().rev().cloned().collect()
     }
 
-    /// Returns the frames of a segment that were not part of the backlog, each with its bits of `done`.
-    pub fn frames(&self, segment: &SegmentInfo) -> io::Result<impl Iterator<Item = io::Result<(Frame, u64)>> + use<>> {
+    /// Returns the frames of a segment that were not part of the backlog, each with its bits of `done`. `offers`
+    /// are those of the successor.
+    pub fn frames(
+        &self,
+        segment: &SegmentInfo,
+        offers: &[Offer],
+    ) -> io::Result<impl Iterator<Item = io::Result<(Frame, u64)>> + use<>> {
         let cursors = self.cursors.clone();
         let view = destination();
         let rules = self.rules.clone();
         let clock = self.clock.clone();
-        let (signal, hiding) = (self.signal, self.hiding.clone());
+        let handed = self.frames.clone();
+        let offer = offers.iter().find(|offer| offer.signal == self.signal);
+        let of_successor = offer.map(|offer| offer.hidden.clone()).unwrap_or_default();
 
         let frames = self.log.read_segment(segment, segment.offsets.clone())?;
         Ok(frames.filter_map(move |read| {
@@ -116,7 +126,9 @@ impl History {
                 return None;
             }
             let done_bits = u64::from(is_old);
-            Some(Ok((hiding.for_member(signal, rules.prepare(frame)), done_bits)))
+            // A release or a replay may still route the frame to any destination.
+            let prepared = handed.prepare(&rules.prepare(frame), 0, &of_successor);
+            Some(prepared.map(|frame| (frame, done_bits)).map_err(io::Error::other))
         }))
     }
 

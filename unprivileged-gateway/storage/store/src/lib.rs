@@ -19,6 +19,7 @@
 //! - `ledger/mod.rs` counts the records of each destination, and `quarantine/resolve.rs` purges rejected ones.
 //! - `reader/router.rs` splits frames by tenant, `reader/repeats.rs` merges repeated lines, and `release/search.rs`
 //!   finds held-back records.
+//! - `outlet.rs` prepares each frame that leaves the gateway.
 //! - `enrich/sender.rs` finds the pod of a sender. `derived/mod.rs` counts records for the metrics that are derived
 //!   from them.
 
@@ -34,8 +35,9 @@ pub mod derived;
 pub mod destination_config;
 pub mod enrich;
 pub mod hand_over;
+mod handed_frames;
 mod handed_rules;
-pub mod hiding;
+mod hiding;
 pub mod history;
 mod incoming;
 mod indexer;
@@ -47,6 +49,7 @@ pub mod name_label;
 mod needed;
 pub mod offers;
 pub mod operations;
+mod outlet;
 pub mod private_file;
 pub mod process;
 pub mod profiles;
@@ -77,6 +80,7 @@ pub use frames::frame_codec;
 pub use intake::{Intake, SubmitResult, received};
 pub use ledger::{AT_MOST, INTAKE_OFF, MAX_AGE, NOT_CONFIGURED, QUARANTINE_FULL};
 pub use ledger::{Counted, Counts, CursorStep, DropRule, Health, Ledger, Outcome, Reading};
+pub use outlet::{CannotHide, Outlet};
 pub use quarantine::{QuarantineItem, QuarantineLog};
 pub use relay::Relayed;
 pub use release::{Releases, sampling};
@@ -158,7 +162,9 @@ struct Inner {
     telemetry: Telemetry,
     clock_file: Mutex<clock_file::ClockFile>,
     unset_clock: Arc<unset_clock::UnsetClock>,
-    hiding: Arc<hiding::Hiding>,
+    outlet: Outlet,
+    /// It tells the local view to forget what it has copied from the records of a signal.
+    on_forget: OnceLock<Box<dyn Fn(Signal) + Send + Sync>>,
     measured_backlogs: Mutex<needed::MeasuredBacklogs>,
     commits: CommitSettings,
     /// The size of the newest frames that each WAL keeps in memory for its readers.
@@ -185,7 +191,8 @@ impl Store {
     ) -> Result<Store, StoreError> {
         let path = directory.path().display().to_string();
         let io = |source| StoreError::Io { path: path.clone(), source };
-        let unset_clock = clock_file::restore(&directory, config, &telemetry, !commits.has_threads);
+        let unset_clock = Arc::new(clock_file::restore(&directory, config, &telemetry, !commits.has_threads));
+        let hiding = Arc::new(hiding::Hiding::open(&*directory.volume().disk("")));
         let space = Space::with_later(config.storage.max, &[QUARANTINE], &Signal::ALL.map(Signal::name));
         let intake_shards = config.storage.shards.into();
         // The reserve of each WAL depends on the number of active ones.
@@ -215,8 +222,9 @@ impl Store {
 
         let store = Store(Arc::new(Inner {
             space,
-            unset_clock: Arc::new(unset_clock),
-            hiding: Arc::new(hiding::Hiding::open(directory.path(), config, telemetry.clock().clone())),
+            outlet: Outlet { hiding, clock: Some(unset_clock.clone()) },
+            on_forget: OnceLock::new(),
+            unset_clock,
             logs: Signal::ALL.map(|signal| (signal, OnceLock::new())).into(),
             intake_shards,
             quarantine: quarantine.map_err(io)?,
@@ -325,8 +333,13 @@ impl Store {
         self.space().pressure(signal.name()).fraction >= telemetry::THRESHOLDS[0]
     }
 
-    pub fn hiding(&self) -> &Arc<hiding::Hiding> {
-        &self.0.hiding
+    pub fn outlet(&self) -> &Outlet {
+        &self.0.outlet
+    }
+
+    /// Sets what is called when the records of a signal are purged, or a new stage hides something in them.
+    pub fn on_forget(&self, forget: Box<dyn Fn(Signal) + Send + Sync>) {
+        self.0.on_forget.get_or_init(|| forget);
     }
 
     pub fn quarantine(&self) -> &QuarantineLog {

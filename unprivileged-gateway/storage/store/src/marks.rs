@@ -4,11 +4,6 @@ use config::Config;
 use model::signal::Signal;
 use serde::{Deserialize, Serialize};
 
-/// A mark has this fingerprint if any of its stages hashes.
-pub(crate) const HASHED: u32 = 0;
-/// No stage has this fingerprint. It marks a frame of which some records may have passed more than the mark says.
-pub(crate) const MIXED: u32 = 1;
-
 /// The sorted mark of each signal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -21,14 +16,8 @@ pub(crate) struct Marks {
 impl Marks {
     pub(crate) fn new(config: &Config) -> Marks {
         let mark = |signal| {
-            let mut mark = Vec::new();
-            for stage in config.process.iter().filter(|stage| stage.signal.contains(signal)) {
-                mark = union(&mark, &stage.fingerprints());
-                if stage.is_hashed() {
-                    mark = union(&mark, &[HASHED]);
-                }
-            }
-            mark
+            let stages = config.process.iter().filter(|stage| stage.signal.contains(signal));
+            stages.fold(Vec::new(), |mark, stage| union(&mark, &stage.fingerprints()))
         };
         Marks { logs: mark(Signal::Logs), traces: mark(Signal::Traces), metrics: mark(Signal::Metrics) }
     }
@@ -40,6 +29,15 @@ impl Marks {
             Signal::Metrics => &self.metrics,
             Signal::Profiles => &[],
         }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.logs.is_empty() && self.traces.is_empty() && self.metrics.is_empty()
+    }
+
+    /// Whether records with the mark `passed` need none of the stages for their signal.
+    pub(crate) fn are_passed(&self, signal: Signal, passed: &[u32]) -> bool {
+        self.of(signal).iter().all(|fingerprint| passed.contains(fingerprint))
     }
 }
 

@@ -65,6 +65,13 @@ impl Offers {
         });
     }
 
+    /// Empties all tables. Each series returns with its next sample.
+    pub(crate) fn clear(&self) {
+        for Offered { table, .. } in self.tables.lock().values() {
+            *table.lock() = Table::default();
+        }
+    }
+
     /// Writes the tables to the disk for the next start. Call it after the destinations have stopped. It blocks.
     pub fn save(&self) {
         let disk = self.store.directory().volume().disk("");

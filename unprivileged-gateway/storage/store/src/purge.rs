@@ -7,12 +7,12 @@ use crate::incoming::Refusal;
 use crate::{Role, Storage};
 use api::PurgedRecords;
 use model::signal::Signal;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use telemetry::now_ns;
 use wal::{CommitFailed, DestinationId, Log, SegmentInfo};
 
-/// The time for which a purge waits until the newest records are delivered.
-const DELIVERY_WAIT: Duration = Duration::from_secs(3);
+/// A purge waits for this many intervals until the newest records are delivered.
+const POLLS_MAX: usize = 150;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Debug, thiserror::Error)]
@@ -36,12 +36,14 @@ impl Storage {
                 shard.log.roll(now_ns())?;
                 ends.push((&shard.log, shard.log.end().0));
             }
-            let deadline = Instant::now() + DELIVERY_WAIT;
-            while ends.iter().any(|(log, end)| !behind(log, *end).is_empty()) && Instant::now() < deadline {
-                std::thread::sleep(POLL_INTERVAL);
+            for _ in 0..POLLS_MAX {
+                if ends.iter().all(|(log, end)| behind(log, *end).is_empty()) {
+                    break;
+                }
+                telemetry::clock::sleep(POLL_INTERVAL);
             }
-            // The derived metrics keep the frames that follow their checkpoint.
-            self.derived.save();
+            // This also saves the derived metrics, which keep the frames that follow their checkpoint.
+            self.forget_derived(signal);
         }
 
         let mut purged = PurgedRecords::default();

@@ -6,6 +6,7 @@
 use crate::commit::CommitSettings;
 use crate::containers::KnownContainers;
 use crate::offers::Offers;
+use crate::process::Stages;
 use crate::{Derived, Intake, Releases, Store, StoreError, serves, watch};
 use config::Config;
 use model::signal::Signal;
@@ -101,6 +102,35 @@ impl Storage {
         self.offers.configure(config);
         watch::limit_backlogs(&self.store, config);
         self.store.quarantine().follow_renames(config);
+    }
+
+    /// Sets the stages for new frames and for all that leave. Call it after [`Storage::reconfigure`]. It blocks on the
+    /// disk if a stage hides something new, because what has been derived from earlier records may repeat that.
+    pub fn set_stages(&self, stages: Arc<Stages>) {
+        self.intake.set_stages(stages.clone());
+        self.store.outlet().hiding.forget_new(&*self.store.directory().volume().disk(""), |signal, passed| {
+            if signal == Signal::Metrics {
+                self.derived.remove_hidden_sums(&stages, passed);
+            }
+            self.forget_derived(signal);
+        });
+    }
+
+    /// Forgets the values that have been copied from the records of a signal. It blocks on the disk.
+    pub(crate) fn forget_derived(&self, signal: Signal) {
+        self.derived.restart_series(signal);
+        self.store.telemetry().usage().forget(signal);
+        if signal == Signal::Metrics {
+            self.offers.clear();
+        }
+        for shard in self.store.shards(signal) {
+            for ledger in shard.ledgers().values() {
+                ledger.forget_rejected_texts();
+            }
+        }
+        if let Some(forget) = self.store.0.on_forget.get() {
+            forget(signal);
+        }
     }
 
     /// Commits the pending frames and stops the commit threads. Call it after intake and delivery have stopped.

@@ -71,6 +71,10 @@ impl<T> WatchedMutex<T> {
         }
     }
 
+    pub(crate) fn is_free_within(&self, timeout: Duration) -> bool {
+        self.value.try_lock_for(timeout).is_some()
+    }
+
     pub(crate) fn does_holder_hang(&self) -> bool {
         let hung_turn = self.hung_turn.load(SeqCst);
         is_held(hung_turn) && hung_turn == self.turn.load(SeqCst)

@@ -345,6 +345,11 @@ impl Log {
         self.0.committer.check(self.name(), now);
     }
 
+    /// Waits for the commit that is running, if there is one. Returns false if it has not ended within `timeout`.
+    pub fn commits_within(&self, timeout: std::time::Duration) -> bool {
+        self.0.committer.is_free_within(timeout)
+    }
+
     /// Whether a commit of this WAL was found to hang, and has not returned since.
     pub fn hangs(&self) -> bool {
         self.0.committer.does_holder_hang()

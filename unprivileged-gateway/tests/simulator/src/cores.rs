@@ -153,7 +153,7 @@ impl Core {
     }
 }
 
-async fn read(stream: &mut DuplexStream) -> Option<(Message, Bytes)> {
+pub(crate) async fn read(stream: &mut DuplexStream) -> Option<(Message, Bytes)> {
     let mut header = [0; HEAD_BYTES];
     stream.read_exact(&mut header).await.ok()?;
     let header = MessageHeader::read(&header).unwrap();
@@ -165,9 +165,9 @@ async fn read(stream: &mut DuplexStream) -> Option<(Message, Bytes)> {
 }
 
 /// A connection whose streams are pipes in memory.
-struct Pipes {
-    streams: mpsc::UnboundedSender<DuplexStream>,
-    closed: CancellationToken,
+pub(crate) struct Pipes {
+    pub(crate) streams: mpsc::UnboundedSender<DuplexStream>,
+    pub(crate) closed: CancellationToken,
 }
 
 impl Link for Pipes {

@@ -37,15 +37,17 @@ pub(crate) fn transfer(leaving: &Arc<Releases>, successor: &Intake, interruption
     leaving.store().logs().map(transfer).filter(Option::is_none).count() == 0
 }
 
-/// Gives the successor all retained records.
+/// Gives the successor all retained records, up to the first for which it lacks a stage.
 pub(crate) fn transfer_history(histories: &[History], successor: &Intake) {
+    let offers = successor.store().offers();
     for history in histories {
         let signal = history.signal;
         let node = NodeId(fastrand::u128(..).to_le_bytes());
         let epoch = Epoch::default();
         let incoming = successor.store().admit(signal, &[history::destination()]).unwrap();
         successor.store().begin_relay(signal, node, epoch, 1, 1).unwrap();
-        let frames = history.segments().into_iter().flat_map(|it| history.frames(&it).unwrap()).map(Result::unwrap);
+        let frames =
+            history.segments().into_iter().flat_map(|it| history.frames(&it, &offers).unwrap()).map_while(Result::ok);
         for (seq, (wal::Frame { items, codec, raw_len, hops, payload, .. }, done)) in (1..).zip(frames) {
             let done = &incoming.done(done);
             let frame =

@@ -4,7 +4,7 @@
 //! A seed selects a `scenario`, which the `world` plays. The `oracle` knows only what was acknowledged and what
 //! the backends have stored, and shares no code with the product. The same seed always gives the same run.
 //!
-//! `sampling` and `derived` each have a world and an oracle of their own.
+//! `sampling`, `derived` and `secrets` each have a world and an oracle of their own.
 //!
 //! `BULKHEAD_SEEDS=FROM..TO` runs other seeds, and `BULKHEAD_TRACE=1` prints every event and request.
 //!
@@ -22,6 +22,7 @@ mod oracle;
 mod records;
 mod sampling;
 mod scenario;
+mod secrets;
 mod settings;
 mod targeted;
 mod world;

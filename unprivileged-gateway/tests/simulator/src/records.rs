@@ -102,7 +102,7 @@ pub(crate) fn number(number: u8, value: u64) -> Vec<u8> {
     [vec![number << 3], varint(value)].concat()
 }
 
-fn fixed(number: u8, value: impl AsRef<[u8]>) -> Vec<u8> {
+pub(crate) fn fixed(number: u8, value: impl AsRef<[u8]>) -> Vec<u8> {
     [&[number << 3 | 1], value.as_ref()].concat()
 }
 
@@ -146,7 +146,7 @@ pub(crate) fn fields(mut message: &[u8], wanted: u64) -> Vec<&[u8]> {
     found
 }
 
-fn attribute(name: &str, value: &str) -> Vec<u8> {
+pub(crate) fn attribute(name: &str, value: &str) -> Vec<u8> {
     field(1, [field(1, name), field(2, field(1, value))].concat())
 }
 

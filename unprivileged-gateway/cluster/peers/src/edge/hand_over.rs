@@ -98,7 +98,7 @@ pub(super) struct ShardConnection {
     held: [u64; Signal::ALL.len() + 1],
     successor: String,
     /// An earlier version makes no offers. It has the same destinations, or it would have refused the connection.
-    offers: Option<Vec<Offer>>,
+    pub(super) offers: Option<Vec<Offer>>,
     pub(super) takes_history: bool,
 }
 

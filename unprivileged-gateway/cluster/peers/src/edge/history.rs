@@ -8,11 +8,12 @@ use super::message_reader::{MessageReader, ReadFailure};
 use crate::cluster_auth::ClusterAuth;
 use crate::wire::{Ack, Begin, Frame, Message, PendingDestination, Refused};
 use futures_util::future::{join_all, try_join_all};
-use quinn::{Connection, RecvStream, SendStream};
+use quinn::{RecvStream, SendStream};
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use store::Store;
+use store::hand_over::Offer;
 use store::history::{self, History};
 use tokio::time::{Instant, timeout_at};
 use wal::{Epoch, NodeId};
@@ -30,7 +31,7 @@ pub(crate) enum HistoryError {
     TimedOut,
     #[error("{0}")]
     Refused(String),
-    #[error("cannot read a segment: {0}")]
+    #[error("cannot send a segment: {0}")]
     Disk(#[from] std::io::Error),
     #[error(transparent)]
     Connection(#[from] quinn::ConnectionError),
@@ -90,7 +91,7 @@ impl HistorySender<'_> {
         }
 
         let epoch = self.store.directory().epoch();
-        let streams = histories.iter_mut().map(|history| send_wal(&shards[history.shard].connection, epoch, history));
+        let streams = histories.iter_mut().map(|history| send_wal(&shards[history.shard], epoch, history));
         match timeout_at(until, join_all(streams)).await {
             Ok(results) => results.into_iter().collect(),
             Err(_) => Err(HistoryError::TimedOut),
@@ -114,26 +115,27 @@ impl Progress<'_> {
     }
 }
 
-async fn send_wal(connection: &Connection, epoch: Epoch, history: &mut History) -> Result<(), HistoryError> {
+async fn send_wal(shard: &ShardConnection, epoch: Epoch, history: &mut History) -> Result<(), HistoryError> {
     if history.segments().is_empty() {
         return Ok(());
     }
-    let (mut out, from) = connection.open_bi().await?;
+    let (mut out, from) = shard.connection.open_bi().await?;
     let begin = Begin { signal: history.signal as u8, epoch, first: FIRST_SEQ, next: FIRST_SEQ, last: FIRST_SEQ };
     let listed = PendingDestination { id: history::destination().to_string(), last: true };
     out.write_all(&[Message::Begin(begin).bytes(0), Message::Waiting(listed).bytes(0)].concat()).await?;
 
     let progress = RefCell::new(Progress { history, segment_ends: VecDeque::new(), acknowledged: FIRST_SEQ });
-    let (written, read) = tokio::join!(write(out, &progress), read(MessageReader::new(from, None), &progress));
+    let offers = shard.offers.as_deref().unwrap_or_default();
+    let (written, read) = tokio::join!(write(out, offers, &progress), read(MessageReader::new(from, None), &progress));
     // The successor's reason is more useful than the stream's error.
     read.and(written)
 }
 
-async fn write(mut out: SendStream, progress: &RefCell<Progress<'_>>) -> Result<(), HistoryError> {
+async fn write(mut out: SendStream, offers: &[Offer], progress: &RefCell<Progress<'_>>) -> Result<(), HistoryError> {
     let segments = progress.borrow().history.segments();
     let mut seq = FIRST_SEQ;
     for segment in segments {
-        let frames = progress.borrow().history.frames(&segment)?;
+        let frames = progress.borrow().history.frames(&segment, offers)?;
         for frame in frames {
             let (wal::Frame { items, raw_len, codec, hops, payload, .. }, done) = frame?;
             let header = Message::Frame(Frame { seq, items, raw_len, codec, hops, done });

@@ -25,7 +25,7 @@ use store::private_file;
 
 /// The name of the generated secret in `storage.path`.
 const FILE: &str = "join.key";
-const SECRET_CHARS_MIN: usize = 32;
+pub(crate) const SECRET_CHARS_MIN: usize = 32;
 /// A certificate is valid for long, so that an edge can return after months. Revocation does not depend on it.
 const VALID_FOR: Duration = Duration::from_secs(365 * 86_400);
 const RENEWED_AFTER: Duration = Duration::from_secs(30 * 86_400);
@@ -101,8 +101,7 @@ impl Authority {
     }
 
     pub(crate) fn of_secret(secret: &[u8]) -> Result<Authority, AuthorityError> {
-        let derive = |purpose: &str| hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), purpose.as_bytes());
-        let pkcs8 = PrivatePkcs8KeyDer::from([&PKCS8_PREFIX, derive("bulkhead join: key").as_ref()].concat());
+        let pkcs8 = derived_key(secret, "bulkhead join: key");
         let key = KeyPair::from_pkcs8_der_and_sign_algo(&pkcs8, &PKCS_ED25519).map_err(failed)?;
 
         let mut params = named(CORE_NAME)?;
@@ -116,7 +115,7 @@ impl Authority {
         Ok(Authority {
             public_key: key.public_key_raw().try_into().map_err(failed)?,
             issuer: Issuer::new(params, key),
-            token_key: hmac::Key::new(hmac::HMAC_SHA256, derive("bulkhead join: tokens").as_ref()),
+            token_key: hmac::Key::new(hmac::HMAC_SHA256, derive(secret, "bulkhead join: tokens").as_ref()),
             certified_key: Arc::new(CertifiedKey::new(vec![certificate], signer)),
             verifier: WebPkiClientVerifier::builder_with_provider(roots.into(), provider()).build().map_err(failed)?,
         })
@@ -193,6 +192,15 @@ impl Authority {
 }
 
 /// The defaults of the validity cover every date that a clock may show.
+fn derive(secret: &[u8], purpose: &str) -> hmac::Tag {
+    hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), purpose.as_bytes())
+}
+
+/// Returns the key of Ed25519 that every holder of `secret` gets for this purpose.
+pub(crate) fn derived_key(secret: &[u8], purpose: &str) -> PrivatePkcs8KeyDer<'static> {
+    [&PKCS8_PREFIX, derive(secret, purpose).as_ref()].concat().into()
+}
+
 fn named(name: &str) -> Result<CertificateParams, AuthorityError> {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, name);

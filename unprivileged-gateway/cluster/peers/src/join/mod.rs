@@ -10,8 +10,8 @@ mod authority;
 mod identity;
 mod token;
 
-pub(crate) use authority::Joined;
 pub use authority::{Authority, AuthorityError};
+pub(crate) use authority::{Joined, SECRET_CHARS_MIN, derived_key};
 pub(crate) use identity::NewKey;
 pub use identity::{Identity, IdentityError};
 pub use token::{InvalidName, InvalidToken, Token};

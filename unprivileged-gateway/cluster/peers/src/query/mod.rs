@@ -25,7 +25,7 @@ mod wire;
 
 pub use crate::wire::Signals;
 pub(crate) use roster::Departure;
-pub use roster::Past;
+pub use roster::{Need, Past};
 pub use walk::{Reach, Reply};
 pub use wire::{ApiRequest, RESPONSE_BYTES_MAX};
 

@@ -44,8 +44,18 @@ pub(super) struct Known {
 #[derive(Clone, Debug)]
 pub struct Past {
     pub range_ms: Range<u64>,
-    /// Whether it can use the records that a member has handed over. A release cannot, and metrics are not among them.
-    pub uses_history: bool,
+    pub need: Need,
+}
+
+/// What a query needs of the nodes that have held records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Need {
+    /// It can use the records that a member has handed over.
+    Records,
+    /// It cannot: a release needs the node that has held them back, and metrics are not handed over.
+    OwnRecords,
+    /// It deletes records, so it needs every disk that may still exist.
+    Disk,
 }
 
 /// A node whose records in a period a query lacks.
@@ -118,8 +128,12 @@ impl Roster {
     pub(super) fn gaps(&self, past: &Past, now_ms: u64, is_present: impl Fn(&str) -> bool) -> BTreeMap<String, Gap> {
         let gap = |(name, known): (&String, &Known)| {
             let until_ms = match &known.departure {
+                _ if is_present(name) && past.need == Need::Disk => return None,
                 _ if is_present(name) => known.lost_until_ms,
-                Some(departure) if known.has_left() && past.uses_history => {
+                Some(departure) if known.has_left() && departure.is_disk_lost && past.need == Need::Disk => {
+                    return None;
+                }
+                Some(departure) if known.has_left() && past.need == Need::Records => {
                     departure.missing_until_ms.max(known.lost_until_ms)
                 }
                 _ if !known.has_left() && now_ms < known.last_ms + CUT_OFF_MS => now_ms,
@@ -160,7 +174,8 @@ mod tests {
     }
 
     fn missing(roster: &Roster, from_ms: u64, uses_history: bool, is_present: bool) -> Option<Range<u64>> {
-        let past = Past { range_ms: from_ms..5 * HOUR, uses_history };
+        let need = if uses_history { Need::Records } else { Need::OwnRecords };
+        let past = Past { range_ms: from_ms..5 * HOUR, need };
         roster.gaps(&past, 5 * HOUR, |_| is_present).remove("b").map(|gap| gap.period_ms)
     }
 
@@ -175,8 +190,16 @@ mod tests {
     }
 
     #[test]
+    fn a_purge_names_an_absent_member_whose_disk_may_still_exist() {
+        let past = Past { range_ms: 0..u64::MAX, need: Need::Disk };
+        let is_named =
+            |is_disk_lost, is_present| !roster(0, is_disk_lost).gaps(&past, 5 * HOUR, |_| is_present).is_empty();
+        assert_eq!([is_named(false, false), is_named(true, false), is_named(false, true)], [true, false, false]);
+    }
+
+    #[test]
     fn a_member_is_named_for_a_time_before_its_start() {
-        let past = Past { range_ms: 0..1, uses_history: true };
+        let past = Past { range_ms: 0..1, need: Need::Records };
         assert!(roster(2 * HOUR, false).gaps(&past, 5 * HOUR, |_| false).contains_key("b"));
     }
 

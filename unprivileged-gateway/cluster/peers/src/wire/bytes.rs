@@ -159,6 +159,8 @@ impl Message {
                 text(&mut out, offer.id.kind());
                 text(&mut out, offer.id.name());
                 text(&mut out, &offer.was);
+                out.push(offer.hidden.len() as u8);
+                out.extend(offer.hidden.iter().flat_map(|fingerprint| fingerprint.to_le_bytes()));
                 OFFER
             }
             Message::Held(held) => {
@@ -444,6 +446,7 @@ impl Fields<'_> {
                 signal: *Signal::ALL.get(usize::from(self.u8()?))?,
                 id: DestinationId::new(&self.text()?, &self.text()?),
                 was: self.text()?,
+                hidden: (0..self.u8().unwrap_or(0)).map(|_| self.u32()).collect::<Option<_>>()?,
             }),
             BUNDLE => Message::Bundle(Some(Bundle { content: self.u32()? }).filter(|b| b.is_likely(head.bulk))?),
             OPEN => Message::Open(Open { begin: self.begin()?, is_ahead: self.u8()? == 1 }),
@@ -489,7 +492,12 @@ mod tests {
                 revision: 1,
                 is_renewal_due: true,
             }),
-            Message::Offer(Offer { signal: Signal::Traces, id: DestinationId::new("otlp", "a"), was: "b".into() }),
+            Message::Offer(Offer {
+                signal: Signal::Traces,
+                id: DestinationId::new("otlp", "a"),
+                was: "b".into(),
+                hidden: vec![2, 7],
+            }),
             Message::Leaving(GoAway::Aged),
             Message::Leaving(GoAway::Draining),
             Message::Refused(Refused { reason: Reason::Full, after_ms: 1_000, at: 9, why: "no room".into() }),
@@ -553,6 +561,7 @@ mod tests {
                     (&message, bytes.len() - cut),
                     (Message::Welcome(_), 1..=3 | 5 | 6 | 10)
                         | (Message::Hello(_), 1 | 2)
+                        | (Message::Offer(_), 9)
                         | (Message::Report(_), 1..=26)
                 );
                 assert_eq!(read(&short).is_ok(), is_older, "{message:?} cut at {cut}");

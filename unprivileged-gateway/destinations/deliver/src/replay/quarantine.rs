@@ -3,11 +3,13 @@
 //! Accepted items are resolved, and the others stay in the quarantine. Ledgers do not change.
 
 use crate::replay_sender::{Outcome, ReplaySender};
+use crate::transport::Transport;
 use api::DestinationReplay;
 use bytes::Bytes;
 use config::Config;
 use model::signal::Signal;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use store::Store;
 use store::intake::Refusal;
 use store::quarantine::{Header, Resolver, Selection, unresolved};
@@ -27,6 +29,7 @@ enum ReplayDestination {
 struct Replay<'a> {
     store: &'a Store,
     config: &'a Config,
+    transport: Option<&'a Arc<dyn Transport>>,
     destinations: BTreeMap<(String, String), ReplayDestination>,
     rows: BTreeMap<String, DestinationReplay>,
 }
@@ -36,10 +39,11 @@ struct Replay<'a> {
 pub async fn replay(
     store: &Store,
     config: &Config,
+    transport: Option<&Arc<dyn Transport>>,
     view: &LogView,
     selection: &Selection,
 ) -> Result<Vec<DestinationReplay>, Refusal> {
-    let mut state = Replay { store, config, destinations: BTreeMap::new(), rows: BTreeMap::new() };
+    let mut state = Replay { store, config, transport, destinations: BTreeMap::new(), rows: BTreeMap::new() };
     let mut resolver = Resolver::new(store.quarantine());
     for item in unresolved(view)? {
         let item = match item {
@@ -62,7 +66,7 @@ impl Replay<'_> {
         let row = self.rows.entry(header.destination.clone()).or_default();
         row.destination.clone_from(&header.destination);
         let destination = self.destinations.entry((header.destination.clone(), header.signal.clone()));
-        let destination = destination.or_insert_with(|| match open(self.config, self.store, header) {
+        let destination = destination.or_insert_with(|| match open(self.config, self.store, self.transport, header) {
             Ok(sender) => ReplayDestination::Ready { sender: Box::new(sender), unavailable_tenants: BTreeSet::new() },
             Err(why) => {
                 row.why.get_or_insert(why);
@@ -99,10 +103,15 @@ impl Replay<'_> {
     }
 }
 
-fn open(config: &Config, store: &Store, header: &Header) -> Result<ReplaySender, String> {
+fn open(
+    config: &Config,
+    store: &Store,
+    transport: Option<&Arc<dyn Transport>>,
+    header: &Header,
+) -> Result<ReplaySender, String> {
     let (kind, name) = header.destination.split_once('/').unwrap_or((&header.destination, ""));
     let id = DestinationId::new(kind, name);
     let signal = Signal::ALL.into_iter().find(|signal| signal.name() == header.signal);
     let signal = signal.ok_or_else(|| format!("unknown signal {:?}", header.signal))?;
-    ReplaySender::new(config, store, &id, signal).map_err(|e| e.to_string())
+    ReplaySender::new(config, store, transport, &id, signal).map_err(|e| e.to_string())
 }

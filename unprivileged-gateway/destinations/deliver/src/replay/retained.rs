@@ -5,14 +5,16 @@
 //! back a replay can go. Loki discards duplicates; Tempo and Pyroscope store them.
 
 use crate::replay_sender::{ReplayCounts, ReplaySender};
+use crate::transport::Transport;
 use api::SignalReplay;
 use config::{Config, DestinationKind};
 use model::signal::Signal;
 use net::http::SetupError;
+use std::sync::Arc;
 use std::time::Duration;
 use store::reader::BATCH_BYTES;
 use store::release::Recipient;
-use store::{Role, Store, destinations_of};
+use store::{CannotHide, Role, Store, destinations_of};
 use wal::inspect::LogView;
 use wal::{DestinationId, MergedItem, MergedReader, ReadError};
 
@@ -33,8 +35,8 @@ pub enum ReplayError {
     OpenWal(std::io::Error),
     #[error("cannot read the WAL: {0}")]
     ReadWal(ReadError),
-    #[error("{0}")]
-    Hiding(String),
+    #[error(transparent)]
+    Hiding(#[from] CannotHide),
 }
 
 /// A range of receive times, in Unix nanoseconds.
@@ -71,11 +73,12 @@ pub fn signals(config: &Config, id: &DestinationId) -> Result<Vec<Signal>, Repla
 pub async fn replay(
     store: &Store,
     config: &Config,
+    transport: Option<&Arc<dyn Transport>>,
     id: &DestinationId,
     signal: Signal,
     range: TimeRange,
 ) -> Result<SignalReplay, ReplayError> {
-    let mut to = ReplaySender::new(config, store, id, signal)?;
+    let mut to = ReplaySender::new(config, store, transport, id, signal)?;
     let (mut reader, held_since) = open_shards(store, signal, range.from)?;
 
     let mut row = SignalReplay {
@@ -95,11 +98,7 @@ pub async fn replay(
 
         // A foreign frame is a copy that is addressed to another destination.
         frames.retain(|frame| range.contains(frame.appended_at) && !recipient.is_foreign(frame));
-        let mut frames: Vec<_> = frames.into_iter().map(|frame| store.unset_clock().corrected(frame)).collect();
-        for frame in &mut frames {
-            store.hiding().hide(signal, frame).map_err(ReplayError::Hiding)?;
-        }
-        let ReplayCounts { taken, refused, why, closed } = to.batch(&frames, TIMEOUT).await;
+        let ReplayCounts { taken, refused, why, closed } = to.batch(&frames, TIMEOUT).await?;
         row.sent += taken;
         row.refused += refused;
         row.why = row.why.or(why);

@@ -171,6 +171,7 @@ impl DestinationLoop {
         setup.shard().refuse_no_tenant(&setup.id);
 
         let slicer = Slicer {
+            backlog: setup.backlog.clone(),
             recipient: setup.recipient.clone(),
             router: setup.router.clone(),
             repeats: setup.repeats.clone(),
@@ -178,6 +179,7 @@ impl DestinationLoop {
             cursor: cursor.seq,
             sent_upto: if setup.signal == Signal::Logs { cursor.sent_upto } else { 0 },
             counted_upto: reading.counted().upto,
+            hidden_upto: Default::default(),
             is_stateful: roster.encoders.have_state(),
         };
 

@@ -50,7 +50,7 @@ impl Rejected {
 
 impl DestinationLoop {
     /// Queues an item. `last_frame` is the last frame that has any of its records.
-    pub(super) fn quarantine(&mut self, item: QuarantineItem, last_frame: u64, owner: Owner) {
+    pub(super) fn quarantine(&mut self, mut item: QuarantineItem, last_frame: u64, owner: Owner) {
         self.setup.backlog.report_rejection(&item);
 
         let bytes = item.bytes() as usize + ITEM_OVERHEAD_BYTES;
@@ -58,6 +58,9 @@ impl DestinationLoop {
             Owner::Portion(name, id) => {
                 let Some(tenant) = self.tenants.get_mut(name) else { return };
                 let Some(portion) = tenant.portions.get_mut(id) else { return };
+                if item.seq() < self.slicer.hidden_upto.get() {
+                    item.keep_tenant();
+                }
                 // A portion ends with its last part, so the item counts as one until `quarantined` ends it.
                 portion.parts += 1;
                 portion.busy_parts += 1;

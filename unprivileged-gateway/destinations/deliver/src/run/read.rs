@@ -255,7 +255,7 @@ impl DestinationLoop {
         }
 
         let bytes = self.batch_size.to_read(self.main.reader.unread_bytes()).min(self.tenants.window_bytes());
-        let Some(mut batch) = self.setup.backlog.read(&mut self.main.reader, bytes) else {
+        let Some(mut batch) = self.setup.backlog.read(&mut self.main.reader, bytes, self.slicer.purpose()) else {
             self.main.schedule.postpone_to(telemetry::now() + READ_RETRY_DELAY);
             return;
         };

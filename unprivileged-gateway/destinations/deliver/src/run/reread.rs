@@ -218,7 +218,7 @@ impl DestinationLoop {
         let readers = &mut self.rereads.readers;
         let known = readers.iter().position(|reader| reader.position() == range.start).map(|at| readers.remove(at));
         let mut reader = known.unwrap_or_else(|| self.setup.log.reader(range.start));
-        let Some(mut batch) = self.setup.backlog.read(&mut reader, bytes.max(1)) else {
+        let Some(mut batch) = self.setup.backlog.read(&mut reader, bytes.max(1), self.slicer.purpose()) else {
             self.rereads.paused_until = Some(telemetry::now() + READ_RETRY_DELAY);
             return None;
         };

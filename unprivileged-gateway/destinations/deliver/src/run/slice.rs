@@ -14,13 +14,16 @@
 //! 2. It was never in this destination's backlog. It gets the outcome that [`exclusion`] gives it.
 //! 3. It is before [`Slicer::sent_upto`]. It only restores the unfinished lines and the counts of repeats.
 //! 4. Its repeats are merged, the records that earlier runs have finished are removed, and the rest is routed.
+//!
+//! Routes see the stored records. A stage that was added after their receipt is applied to the parts.
 
 use logs::chunk::join::LineAssembler;
 use process::route::{Recipients, Target};
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use store::Outcome;
-use store::backlog::exclusion;
+use store::backlog::{Backlog, Purpose, exclusion};
 use store::reader::file_lines::Chunk;
 use store::reader::progress::Generation;
 use store::reader::repeats::{Merged, Repeats, Window};
@@ -71,6 +74,7 @@ impl Slice {
 }
 
 pub(super) struct Slicer {
+    pub(super) backlog: Backlog,
     pub(super) recipient: Recipient,
     pub(super) router: Option<Arc<Router>>,
     /// A destination that has this also has a router.
@@ -83,6 +87,8 @@ pub(super) struct Slicer {
     pub(super) sent_upto: u64,
     /// An earlier run has counted the records that nobody gets up to this position.
     pub(super) counted_upto: u64,
+    /// Before this position, a stage may have changed records after they were routed.
+    pub(super) hidden_upto: Cell<u64>,
     /// Whether the encoder depends on earlier frames, and so needs the finished ones too.
     pub(super) is_stateful: bool,
 }
@@ -90,6 +96,11 @@ pub(super) struct Slicer {
 impl Slicer {
     pub(super) fn default_tenant(&self) -> &str {
         self.router.as_deref().map_or("", Router::default_tenant)
+    }
+
+    /// Returns how its frames must be read.
+    pub(super) fn purpose(&self) -> Purpose {
+        if self.router.is_some() || !self.history.is_empty() { Purpose::Route } else { Purpose::Send }
     }
 
     /// Divides the frames from `start` to `end` by target. Also returns the position at `end`. Without a router its
@@ -119,6 +130,14 @@ impl Slicer {
         let unwanted = split.parts.remove(&Target::Unwanted).unwrap_or_default();
         for frame in unwanted.iter().filter(|frame| !self.is_done(frame)) {
             slice.finish(self.unless_counted(Outcome::Unwanted, frame), frame);
+        }
+        if self.purpose() == Purpose::Route {
+            let first_seq = start.first_needed_frame().unwrap_or(start.seq);
+            for part in split.parts.values_mut().flatten() {
+                if self.backlog.prepare_part(first_seq, part) {
+                    self.hidden_upto.update(|upto| upto.max(end));
+                }
+            }
         }
         slice.parts = split.parts;
         slice.surplus += split.surplus;

@@ -7,6 +7,7 @@ use std::io;
 use std::path::Path;
 use tokio_rustls::client::TlsStream;
 
+/// The cookie of version 0.7, which was the token in hexadecimal.
 const COOKIE_HEX: &str = "3031323334353637383961626364656630313233343536373839616263646566";
 
 #[tokio::test]
@@ -25,8 +26,6 @@ async fn without_a_token_only_health_and_metrics_are_open() {
     for path in ["packet", "exchange"] {
         assert_eq!(fixture.send_request(&format!("POST /api/v1/cluster/{path}"), &[]).await.status, 404, "{path}");
     }
-    let offer = format!("POST /api/v1/fleet/{}", "0".repeat(32));
-    assert_eq!(fixture.send_request(&offer, &["Upgrade: bulkhead-query/1"]).await.status, 401);
     let api = ["status", "events", "history", "logs", "traces", "traces/00", "config", "wal/stats", "nothing"];
     for path in api {
         let reply = fixture.send_request(&format!("GET /api/v1/{path}"), &[]).await;
@@ -39,22 +38,80 @@ async fn without_a_token_only_health_and_metrics_are_open() {
 }
 
 #[tokio::test]
-async fn the_token_is_accepted_in_a_header_a_cookie_or_the_url() {
+async fn the_token_is_accepted_in_a_header_or_the_form_but_not_in_a_url() {
     let fixture = fixture().await;
-    let port = fixture.address.port();
     assert_eq!(fixture.get("/api/v1/status").await.status, 200);
-    assert_eq!(fixture.send_request(&format!("GET /api/v1/status?token={TOKEN}"), &[]).await.status, 200);
-    let redirect = fixture.send_request(&format!("GET /?token={TOKEN}&x=1"), &[]).await;
-    assert_eq!((redirect.status, redirect.header("location")), (303, Some("/?x=1")));
-    let cookie = redirect.header("set-cookie").unwrap();
-    assert!(cookie.starts_with(&format!("bulkhead_{port}={COOKIE_HEX}; ")), "{cookie}");
-    assert!(
-        cookie.contains("HttpOnly") && cookie.contains("SameSite=Strict") && !cookie.contains("Secure"),
-        "{cookie}"
-    );
-    let cookie = format!("Cookie: other=1; bulkhead_{port}={COOKIE_HEX}; more=2");
-    assert_eq!(fixture.send_request("GET /", &[&cookie]).await.status, 200);
-    assert_eq!(fixture.send_request("GET /api/v1/status", &[&cookie]).await.status, 200);
+    for request in ["GET /", "GET /api/v1/status", "POST /"] {
+        let reply = fixture.send_request(&format!("{request}?token={TOKEN}"), &[]).await;
+        assert_eq!((reply.status, reply.header("set-cookie")), (401, None), "{request}");
+    }
+
+    let reply = fixture.sign_in(TOKEN, "Accept: text/html").await;
+    let attributes = reply.header("set-cookie").unwrap().split_once(';').unwrap().1;
+    assert_eq!(attributes, " Path=/; HttpOnly; SameSite=Strict; Max-Age=43200");
+    let proxied = fixture.sign_in(TOKEN, "X-Forwarded-Proto: https").await;
+    assert!(proxied.header("set-cookie").unwrap().ends_with("; Secure"));
+
+    let cookie = fixture.session(TOKEN).await;
+    assert_eq!(fixture.send_request("GET /", &[&format!("{cookie}; more=2")]).await.status, 200);
+    let reply = fixture.send_request("GET /api/v1/status", &[&cookie]).await;
+    assert_eq!((reply.status, reply.header("bulkhead-session")), (200, Some("1")));
+    assert_eq!(fixture.get("/api/v1/status").await.header("bulkhead-session"), None);
+
+    let value = cookie.split_once('=').unwrap().1;
+    assert_eq!(fixture.send_request("GET /", &[&format!("Authorization: Bearer {value}")]).await.status, 401);
+    assert_eq!(fixture.sign_in(value, "Origin: null").await.status, 401, "a session cannot be extended");
+}
+
+/// Opens an event stream, and returns it once its response has begun.
+async fn open_events(fixture: &TestAdmin, credential: &str) -> TcpStream {
+    let mut socket = TcpStream::connect(fixture.address).await.unwrap();
+    let request = format!("GET /api/v1/events HTTP/1.1\r\nHost: localhost\r\n{credential}\r\n\r\n");
+    socket.write_all(request.as_bytes()).await.unwrap();
+    let mut first = [0; 12];
+    socket.read_exact(&mut first).await.unwrap();
+    assert_eq!(&first, b"HTTP/1.1 200");
+    socket
+}
+
+async fn assert_ends(mut stream: TcpStream) {
+    let ended = tokio::time::timeout(Duration::from_secs(30), stream.read_to_end(&mut Vec::new())).await;
+    assert!(ended.is_ok(), "the stream is still open");
+}
+
+#[tokio::test]
+async fn signing_out_ends_that_session_and_its_stream_but_no_other() {
+    let fixture = fixture().await;
+    let (mine, other) = (fixture.session(TOKEN).await, fixture.session(TOKEN).await);
+    let stream = open_events(&fixture, &mine).await;
+
+    let reply = fixture.send_request("POST /sign-out", &[&mine]).await;
+    assert!(reply.status == 204 && reply.header("set-cookie").unwrap().contains("Max-Age=0"));
+    assert_ends(stream).await;
+    fixture.app.authorizer.store(Arc::new(fixture.app.authorizer.load().with(&Http::default())));
+    assert_eq!(fixture.send_request("GET /", &[&mine]).await.status, 401);
+    assert_eq!(fixture.send_request("GET /", &[&other]).await.status, 200);
+    assert_eq!(fixture.send_request("POST /sign-out", &[]).await.header("set-cookie"), None);
+}
+
+#[tokio::test]
+async fn replacing_or_deleting_the_token_ends_its_sessions_and_streams() {
+    let fixture = fixture().await;
+    let path = fixture.storage.path().join(TOKEN_FILE);
+    let cookie = fixture.session(TOKEN).await;
+    let of_browser = open_events(&fixture, &cookie).await;
+    let of_program = open_events(&fixture, &format!("Authorization: Bearer {TOKEN}")).await;
+
+    let next = "n/-".repeat(11);
+    store::private_file::replace(&path, next.as_bytes()).unwrap();
+    assert_ends(of_browser).await;
+    assert_ends(of_program).await;
+    assert_eq!(fixture.send_request("GET /", &[&cookie]).await.status, 401);
+
+    let stream = open_events(&fixture, &fixture.session(&next).await).await;
+    std::fs::remove_file(&path).unwrap();
+    assert_ends(stream).await;
+    fixture.session(std::fs::read_to_string(&path).unwrap().trim()).await;
 }
 
 #[tokio::test]
@@ -68,10 +125,11 @@ async fn a_wrong_token_is_rejected() {
         let reply = fixture.send_request("GET /api/v1/status", &[&format!("Authorization: {credential}")]).await;
         assert_eq!(reply.status, 401, "{credential}");
     }
-    for query in ["token=", "token", &format!("token={nearly}"), &format!("Token={TOKEN}"), "token=%"] {
-        assert_eq!(fixture.send_request(&format!("GET /?{query}"), &[]).await.status, 401, "{query}");
+    for token in ["", "%", &nearly] {
+        assert_eq!(fixture.sign_in(token, "Origin: null").await.status, 401, "{token}");
     }
-    for cookie in [format!("bulkhead_{port}="), format!("bulkhead_{port}=3z"), format!("bulkhead_1={COOKIE_HEX}")] {
+    for value in ["", "3z", TOKEN, COOKIE_HEX] {
+        let cookie = format!("bulkhead_{port}={value}");
         assert_eq!(fixture.send_request("GET /", &[&format!("Cookie: {cookie}")]).await.status, 401, "{cookie}");
     }
 }
@@ -85,7 +143,7 @@ async fn a_browser_without_the_token_is_shown_where_to_find_it() {
     assert!(reply.text().contains("name=\"token\"") && reply.text().contains("<body>"));
     assert!(!reply.text().contains("not valid"));
     assert!(reply.header("content-security-policy").is_some_and(|policy| policy.contains("form-action 'self'")));
-    assert!(fixture.send_request("GET /?token=wrong", &[html]).await.text().contains("That token is not valid"));
+    assert!(fixture.sign_in("wrong", html).await.text().contains("That token is not valid"));
     let linked = fixture.send_request("GET /", &[html, "Sec-Fetch-Site: cross-site"]).await;
     assert!(linked.text().contains("<body id=\"linked\">"), "only a second request has the cookie");
 }
@@ -164,7 +222,7 @@ async fn auth_none_is_open_and_bearer_and_basic_require_their_credentials() {
     assert_eq!(bearer.get("/api/v1/status").await.status, 401, "the loopback token is not accepted");
     assert_eq!(bearer.send_request("GET /api/v1/status", &["Authorization: bearer open sesame"]).await.status, 200);
     assert_eq!(bearer.send_request("GET /metrics", &[]).await.status, 200);
-    assert_eq!(bearer.send_request("GET /?token=open%20sesame", &[]).await.status, 303);
+    assert_eq!(bearer.send_request("GET /", &[&bearer.session("open+sesame").await]).await.status, 200);
 
     let basic = with(Auth::Basic(Basic { user: "Aladdin".to_owned(), password: file })).await;
     let reply = basic.send_request("GET /", &[]).await;
@@ -190,15 +248,29 @@ async fn the_read_token_allows_no_request_that_changes_something() {
     let reader = ["Authorization: Bearer look"];
 
     assert_eq!(fixture.send_request("GET /api/v1/status", &reader).await.status, 200);
-    assert_eq!(fixture.send_request("GET /?token=look", &[]).await.status, 303);
+    let browser = fixture.session("look").await;
+    assert_eq!(fixture.send_request("GET /api/v1/status", &[&browser]).await.status, 200);
     assert_eq!(fixture.send_request("GET /api/v1/status", &["Authorization: Bearer loo"]).await.status, 401);
     assert_eq!(fixture.get("/api/v1/status").await.status, 200, "the full token is still accepted");
 
-    for path in ["leave", "release", "wal/quarantine/purge", "wal/forget/loki/a", "log", "fleet/0", "config/sample"] {
-        let reply = fixture.send_request(&format!("POST /api/v1/{path}"), &reader).await;
-        assert_eq!(reply.status, 403, "{path}");
-        assert!(reply.text().contains("only reading"), "{}", reply.text());
+    let paths = ["leave", "release", "wal/quarantine/purge", "wal/forget/loki/a", "log", "config/sample"];
+    for path in paths.map(|path| format!("/api/v1/{path}")).into_iter().chain(["/-/reload".to_owned()]) {
+        for credential in [reader[0], &browser] {
+            let reply = fixture.send_request(&format!("POST {path}"), &[credential]).await;
+            assert_eq!(reply.status, 403, "{path}");
+            assert!(reply.text().contains("only reading"), "{}", reply.text());
+        }
     }
+}
+
+#[tokio::test]
+async fn only_a_program_on_this_machine_reloads_without_a_credential() {
+    let fixture = fixture().await;
+    let reload = async |headers: &[&str]| fixture.send_request("POST /-/reload", headers).await.status;
+    // 400 shows that the request was authorised, because this gateway has nothing that reloads.
+    assert_eq!(reload(&[]).await, 400);
+    assert_eq!(reload(&[&format!("Origin: http://{}", fixture.address)]).await, 401);
+    assert_eq!(reload(&["X-Forwarded-For: 192.0.2.1"]).await, 401);
 }
 
 #[tokio::test]
@@ -240,7 +312,8 @@ async fn https_serves_the_same_and_its_cookie_is_secure() {
     let fixture = https_fixture(&files).await;
 
     let mut stream = connect_trusting(fixture.address, &certificate).await.unwrap();
-    let request = format!("GET /?token={TOKEN} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+    let request =
+        format!("POST / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: 38\r\n\r\ntoken={TOKEN}");
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut response = Vec::new();
     let _ = stream.read_to_end(&mut response).await;

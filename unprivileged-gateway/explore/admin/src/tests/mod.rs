@@ -63,6 +63,8 @@ pub(super) struct TestAdmin {
     telemetry: Telemetry,
     view: View,
     fake: Arc<FakeStatus>,
+    /// The directory of the token.
+    storage: tempfile::TempDir,
     /// The server stops when this is dropped.
     _open: oneshot::Sender<()>,
     closed: tokio::task::JoinHandle<()>,
@@ -110,6 +112,8 @@ fn fixture_of(
     destination.record_finished(Signal::Logs, &settled, || ());
     let fake = Arc::new(FakeStatus { destination, why: Mutex::default(), closed: Mutex::default() });
     let view = View::new(1 << 20, Duration::from_secs(900));
+    let storage = tempfile::tempdir().unwrap();
+    std::fs::write(storage.path().join(TOKEN_FILE), TOKEN).unwrap();
     let admin = Admin::new(AdminContext {
         pods: Default::default(),
         telemetry: telemetry.clone(),
@@ -125,7 +129,7 @@ fn fixture_of(
         node: NodeInfo { name: "n1".to_owned(), id: "ab".repeat(16), role: "node" },
         reloads: ReloadHandle::new(config_status()).0,
         http,
-        token: Secret::new(TOKEN),
+        token: Arc::new(GeneratedToken::open(storage.path()).unwrap()),
         leave: LeaveSignal::default(),
     });
     let address = listener.local_addr().unwrap();
@@ -134,7 +138,7 @@ fn fixture_of(
     let closed = tokio::spawn(admin.serve(listener, tls, async {
         let _ = closing.await;
     }));
-    TestAdmin { app, address, telemetry, view, fake, _open: open, closed }
+    TestAdmin { app, address, telemetry, view, fake, storage, _open: open, closed }
 }
 
 #[derive(Debug)]
@@ -190,6 +194,20 @@ impl TestAdmin {
             request += &format!("{header}\r\n");
         }
         Reply::of(&self.raw(format!("{request}\r\n").as_bytes()).await)
+    }
+
+    /// Posts the form of the page for signing in.
+    async fn sign_in(&self, token: &str, header: &str) -> Reply {
+        let form = format!("token={token}");
+        let head = format!("Host: localhost\r\nConnection: close\r\nContent-Length: {}\r\n{header}", form.len());
+        Reply::of(&self.raw(format!("POST / HTTP/1.1\r\n{head}\r\n\r\n{form}").as_bytes()).await)
+    }
+
+    /// Signs in, and returns the header that a browser would then send.
+    async fn session(&self, token: &str) -> String {
+        let reply = self.sign_in(token, "Origin: null").await;
+        assert_eq!((reply.status, reply.header("location")), (303, Some("./")));
+        format!("Cookie: {}", reply.header("set-cookie").unwrap().split(';').next().unwrap())
     }
 
     /// Sends a GET request with the token.

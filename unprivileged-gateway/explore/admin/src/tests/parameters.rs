@@ -57,7 +57,8 @@ async fn a_request_that_could_be_read_in_two_ways_is_refused_with_the_cause() {
         assert!(error.contains(cause), "{request}: {error}");
     }
 
-    let with_form = admin.send_request(&format!("POST /api/v1/release?token={TOKEN}"), &["Content-Length: 9"]).await;
+    let key = format!("Authorization: Bearer {TOKEN}");
+    let with_form = admin.send_request("POST /api/v1/release", &[&key, "Content-Length: 9"]).await;
     assert!(with_form.text().contains("reads no body"));
 }
 

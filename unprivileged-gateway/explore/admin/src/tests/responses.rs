@@ -1,6 +1,7 @@
 //! Tests of the admin server's responses: status, metrics, health, web UI, errors and queries.
 
 use super::*;
+use crate::guard::CSP;
 use api::{
     ForgetResponse, QuarantineItem, QuarantineItemResponse, QuarantineResponse, VerifyResponse, WalStatsResponse,
 };
@@ -160,7 +161,7 @@ async fn errors_of_the_api_are_json_and_methods_are_distinguished() {
     assert!(reply.json()["error"].is_string());
     assert_eq!(fixture.send_request("GET /api/v1/wal/verify", &[&key]).await.status, 405);
     assert_eq!(fixture.send_request("POST /-/ready", &["Content-Length: 0"]).await.status, 405);
-    assert_eq!(fixture.send_request("POST /", &[&key, "Content-Length: 0"]).await.status, 405);
+    assert_eq!(fixture.send_request("PUT /", &[&key, "Content-Length: 0"]).await.status, 405);
     for path in ["/", "/metrics", "/api/v1/status", "/-/live"] {
         let reply = fixture.send_request(&format!("HEAD {path}"), &[&key]).await;
         assert_eq!((reply.status, reply.body.len()), (200, 0), "{path}");

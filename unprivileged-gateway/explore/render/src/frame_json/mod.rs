@@ -46,11 +46,6 @@ fn raw(frame: &ExportedFrame) -> Result<Bytes, String> {
     frame_codec::payload(codec, frame.raw_len, &frame.payload).map_err(|e| e.to_string())
 }
 
-/// Returns the content hash that is stored in the WAL.
-pub fn hash(frame: &ExportedFrame) -> u128 {
-    xxhash_rust::xxh3::xxh3_128(&frame.payload)
-}
-
 /// Decodes the frame into one line of an export.
 pub fn line(frame: &ExportedFrame) -> Line<'_> {
     let contents = match raw(frame) {

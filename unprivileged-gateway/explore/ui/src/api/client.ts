@@ -5,7 +5,7 @@ import { keyOf, remember, saved } from './saved';
 
 export type FailureKind =
   | 'gone' /* no response: the process or the network is down */
-  | 'unauthorised' /* 401, 403: the cookie is missing or outdated */
+  | 'unauthorised' /* 401, 403: the session has ended, or allows only reading */
   | 'missing' /* 404: the requested item is not stored, or was evicted */
   | 'refused'; /* any other status outside 2xx, or an invalid response */
 
@@ -23,6 +23,9 @@ const QUERY_TIMEOUT_MS = 10_000;
 /** A search of the WALs has a low priority, so on a busy node a page takes many times its usual second. */
 const SEARCH_TIMEOUT_MS = 120_000;
 const COMMAND_TIMEOUT_MS = 600_000;
+
+/** Whether the gateway's last response was to a session, which can be signed out. */
+export let hasSession = false;
 
 export type Query = Record<string, string | number | undefined>;
 
@@ -81,6 +84,7 @@ export async function request(url: string, init: RequestInit = {}): Promise<Resp
   const response = await fetch(url, { cache: 'no-store', ...init }).catch(() =>
     Promise.reject(new ApiError('gone', 'the gateway is not responding')),
   );
+  hasSession = response.headers.has('bulkhead-session');
   if (response.ok) return response;
   throw new ApiError(failureKindOf(response.status), await errorMessage(response), response.status);
 }

@@ -29,11 +29,3 @@ export const routeOfPodLines = (namespace: string, pod: string, [from, to]: Rang
 export function rewrite(page: PageName, args: Record<string, string>): void {
   history.replaceState(null, '', routeOf(page, args));
 }
-
-/** Removes the token from the address bar and the history. The gateway has already stored it in a cookie. */
-export function forgetToken(): void {
-  const url = new URL(location.href);
-  if (!url.searchParams.has('token')) return;
-  url.searchParams.delete('token');
-  history.replaceState(null, '', url);
-}

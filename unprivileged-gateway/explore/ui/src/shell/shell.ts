@@ -20,6 +20,8 @@ import { readRoute, rewrite, routeOf } from './router';
 import { requests, saved } from '../api/saved';
 import { lookUp } from './lookup';
 import { save, viewAsHtml } from './save';
+import { signOut } from './session';
+import { hasSession } from '../api/client';
 
 const PRELOAD_AFTER_MS = 2_000;
 
@@ -45,6 +47,11 @@ export class Shell {
     'button.btn.icon.menu',
     { 'aria-label': 'Pages', 'aria-expanded': 'false', onclick: () => this.#drawer() },
     icon('menu'),
+  );
+  readonly #signOut = h(
+    'button.btn.icon',
+    { 'aria-label': 'Sign out', title: 'Sign out', hidden: true, onclick: () => void signOut() },
+    icon('leave'),
   );
   readonly #links = new Map<PageName, { a: HTMLElement; n: HTMLElement }>();
   readonly #rail: HTMLElement;
@@ -102,6 +109,7 @@ export class Shell {
       saved ? null : tool('save', 'Save this view as one HTML file', () => this.#save()),
       tool('theme', 'Switch theme (t)', flipTheme),
       tool('help', 'Keyboard shortcuts (?)', () => this.#help.showModal()),
+      this.#signOut,
     );
     return h('header.bar', this.#menu, this.#title, this.#sum, this.#times, right);
   }
@@ -189,6 +197,7 @@ export class Shell {
     const { link } = this.#app.stream;
     const status = this.#app.status();
     this.#frame.classList.toggle('stale', link === 'gone' || link === 'unauthorised');
+    this.#signOut.hidden = !hasSession;
     this.#drawNotice();
     const health = status && headline(status);
     this.#drawPill(health);

@@ -244,17 +244,17 @@ pub fn page(
 ) -> Result<StoredPage<Box<RawValue>>, ReadError> {
     let signal = request.records.signal();
     let shards: Vec<Log> = storage.shards(signal).cloned().collect();
-    let mut walkers: Vec<Walker> = shards.iter().map(|_| Walker::new(storage.labels.clone())).collect();
+    let mut walkers: Vec<Walker> = shards.iter().map(|_| storage.walker()).collect();
     let mut matcher = Matcher::new(request, storage);
     let scope = if request.records.has_context() { Scope::WithContext } else { Scope::Matches };
     let to_ms = Some(matcher.times.end() / 1_000_000);
     let mut page = Page::read(&shards, request.records.start_ms(), to_ms, cursor, |frame, page| {
-        let walker = &mut walkers[page.shard];
+        let (walker, log) = (&mut walkers[page.shard], &shards[page.shard]);
         // The shard's number keeps the IDs of lines unique.
         let number = (page.shard as u64) << 56 | frame.seq;
         let mut selector =
             Selector::new(&mut matcher, scope, number, |found, matcher| page.offer(frame.seq, found, matcher));
-        walker.walk(frame, &mut selector).then(|| walker.read_from())
+        walker.walk(log, frame, &mut selector).then(|| walker.read_from())
     })?;
     if signal == Signal::Logs {
         page.records.sort_by_key(|(at, _)| *at);
@@ -290,11 +290,12 @@ impl Visitor for Matches<'_> {
 
 pub fn profile(storage: &Storage, query: &ProfileQuery) -> Result<MergedProfile, ReadError> {
     let shards: Vec<Log> = storage.shards(Signal::Profiles).cloned().collect();
-    let mut walker = Walker::new(storage.labels.clone());
+    let mut walker = storage.walker();
     let mut matches = Matches { query, merger: ProfileMerger::default() };
     let mut cursor = None;
     loop {
-        let visit = |frame: &Frame, _: &mut Page| walker.walk(frame, &mut matches).then_some(None);
+        let visit =
+            |frame: &Frame, page: &mut Page| walker.walk(&shards[page.shard], frame, &mut matches).then_some(None);
         let page = Page::read(&shards, query.from_ms, query.to_ms, cursor, visit)?;
         if !page.has_more {
             return Ok(matches.merger.finish(query));

@@ -23,13 +23,13 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
-use store::Store;
+use store::{Outlet, Store};
 use wal::{Log, SegmentInfo};
 
 /// The directory of the files, next to those of the WALs.
 const DIRECTORY: &str = "search";
 /// Increase this number when a change of the code gives a record another time, key or word.
-const VERSION: u32 = 7;
+const VERSION: u32 = 8;
 /// A segment that is smaller than this fraction of a block is read in less time than its filters would be.
 const FILTERED_DIVISOR: u64 = 2;
 /// A WAL without `retain` is indexed only where it has stayed for this long, for delivery or for the local view.
@@ -44,6 +44,7 @@ const TEXTS_DELAY_NS: u64 = 3_000_000_000;
 pub struct Storage {
     pub(crate) directory: PathBuf,
     pub(crate) logs: Vec<(Signal, Log)>,
+    pub(crate) outlet: Outlet,
     pub(crate) labels: Arc<FileLabels>,
     /// How the callee of a span is named.
     pub(crate) calls: CallSettings,
@@ -57,6 +58,7 @@ impl Storage {
         Storage {
             directory: store.directory().path().join(DIRECTORY),
             logs: shards.map(|shard| (shard.signal, shard.log.clone())).collect(),
+            outlet: store.outlet().clone(),
             labels: store::reader::file_lines::labels(config),
             calls: config.span_settings("").calls,
             has_handed_over: false,
@@ -68,9 +70,15 @@ impl Storage {
         self.logs.iter().filter(move |(of, _)| *of == signal).map(|(_, log)| log)
     }
 
+    pub(super) fn walker(&self) -> Walker {
+        Walker::new(self.outlet.clone(), self.labels.clone())
+    }
+
     /// Hashes what the indexes depend on, other than their segments. The labels of a file source name its service.
     pub(super) fn stamp(&self) -> u64 {
-        xxhash_rust::xxh3::xxh3_64(format!("{VERSION} {} {:?}", env!("CARGO_PKG_VERSION"), self.labels).as_bytes())
+        let hidden = [Signal::Logs, Signal::Traces].map(|signal| self.outlet.stamp(signal));
+        let text = format!("{VERSION} {} {:?} {hidden:?}", env!("CARGO_PKG_VERSION"), self.labels);
+        xxhash_rust::xxh3::xxh3_64(text.as_bytes())
     }
 }
 
@@ -92,6 +100,11 @@ impl Entry {
     /// A follower that has started after the beginning of a line does not know that the line is unfinished.
     fn continues(&self, before: Option<&Entry>) -> bool {
         before.is_none_or(|before| self.table.continues(&before.table))
+    }
+
+    /// Whether both were made of the same prepared records.
+    fn is_like(&self, other: &Entry) -> bool {
+        self.stamp == other.stamp && self.table.unset_boot() == other.table.unset_boot()
     }
 
     fn detail(&self) -> Option<Detail> {
@@ -142,7 +155,7 @@ impl Indexed {
         let mut has_damage = false;
         for read in &mut reader {
             let Ok((_, frame)) = read else { return unread };
-            if walker.walk(&frame, visitor) {
+            if walker.walk(&self.log, &frame, visitor) {
                 unread = unread.saturating_sub(frame.items.into());
             } else {
                 has_damage = true;
@@ -167,7 +180,7 @@ impl Catalog {
             let mut before = None;
             for segment in log.segments() {
                 let name = file_name(log, &segment);
-                let known = self.get(&name, maker.stamp);
+                let known = self.get(&name, maker.stamp).filter(|entry| maker.has_right_times(&entry.table));
                 let entry = match known {
                     Some(entry) if entry.table.end() >= segment.offsets.end => Some(entry),
                     // The newest segment always has more to read, so it must not be a reason to return nothing.
@@ -196,7 +209,7 @@ impl Catalog {
     fn insert(&self, name: String, entry: Entry) -> Arc<Entry> {
         let mut entries = self.entries.lock();
         match entries.get(&name) {
-            Some(known) if known.stamp == entry.stamp && known.detail() > entry.detail() && !entry.is_unwritable => {
+            Some(known) if known.is_like(&entry) && known.detail() > entry.detail() && !entry.is_unwritable => {
                 known.clone()
             }
             _ => entries.entry(name).insert_entry(Arc::new(entry)).get().clone(),
@@ -247,7 +260,7 @@ impl Catalog {
                     has_detail && entry.continues(before.as_deref())
                 };
 
-                before = match self.get(&name, maker.stamp) {
+                before = match self.get(&name, maker.stamp).filter(|entry| maker.has_right_times(&entry.table)) {
                     Some(entry) if entry.table.end() == segment.offsets.end && is_final(&entry) => Some(entry),
                     _ => {
                         let made = maker.filters(log, segment, before.as_deref(), detail, turn)?;
@@ -283,8 +296,8 @@ impl Catalog {
     }
 
     /// Keeps the table of the first blocks of a growing segment.
-    pub(super) fn insert_unfinished(&self, storage: &Storage, log: &Log, segment: &SegmentInfo, table: Table) {
-        self.insert(file_name(log, segment), Entry::without_filters(table, storage.stamp()));
+    pub(super) fn insert_unfinished(&self, stamp: u64, log: &Log, segment: &SegmentInfo, table: Table) {
+        self.insert(file_name(log, segment), Entry::without_filters(table, stamp));
     }
 
     /// Saves the index of a sealed segment. `read_from` is that of the walker after its last frame.
@@ -332,15 +345,20 @@ type Made = Result<io::Result<Entry>, Stopped>;
 
 impl Maker<'_> {
     fn new(storage: &Storage) -> Maker<'_> {
-        let walker = (Walker::new(storage.labels.clone()), String::new());
+        let walker = (storage.walker(), String::new());
         Maker { storage, stamp: storage.stamp(), walker, has_worked: false }
     }
 
     fn walker(&mut self, log: &Log) -> &mut Walker {
         if self.walker.1 != log.name() {
-            self.walker = (Walker::new(self.storage.labels.clone()), log.name().to_owned());
+            self.walker = (self.storage.walker(), log.name().to_owned());
         }
         &mut self.walker.0
+    }
+
+    /// The times of a table that was made while the clock was unset hold only as long as it stays so.
+    fn has_right_times(&self, table: &Table) -> bool {
+        table.unset_boot().is_none_or(|boot| Some(boot) == self.storage.outlet.unset_boot())
     }
 
     /// Returns the path of a segment's file, and the stamp that ties the file to the segment.
@@ -353,7 +371,7 @@ impl Maker<'_> {
     fn read(&mut self, log: &Log, segment: &SegmentInfo) -> Option<Entry> {
         self.has_worked = true;
         let (path, stamp) = self.file(log, segment);
-        let (table, filters) = file::read(&path, stamp)?;
+        let (table, filters) = file::read(&path, stamp).filter(|(table, _)| self.has_right_times(table))?;
         Some(Entry { table, filters: Some(filters), stamp: self.stamp, is_unwritable: false })
     }
 

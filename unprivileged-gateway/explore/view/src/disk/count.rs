@@ -143,7 +143,7 @@ pub(super) fn round(
     let mut counted = 0;
     for same_start in remaining.chunk_by(|a, b| a.segment.begun_at == b.segment.begun_at) {
         for indexed in same_start {
-            let walker = walkers.entry(indexed.log.name()).or_insert_with(|| Walker::new(storage.labels.clone()));
+            let walker = walkers.entry(indexed.log.name()).or_insert_with(|| storage.walker());
             round.unreadable += count.add_segment(catalog, indexed, request, walker, turn)?;
         }
         counted += same_start.len();

@@ -12,6 +12,8 @@ use wal::{Frame, Location, Log, SegmentInfo};
 pub(super) struct Follower {
     catalog: Arc<Catalog>,
     storage: Storage,
+    /// The stamp of `storage` when the current segment was begun.
+    stamp: u64,
     log: Log,
     /// The segments below this number are finished, or left to the catalog.
     next_segment: u64,
@@ -31,14 +33,20 @@ impl Follower {
         let next_segment = log.segments().last().map_or(0, after);
 
         catalog.follow_from(&log, Some(next_segment));
-        Follower { catalog, storage, log, next_segment, growing: None }
+        Follower { catalog, stamp: storage.stamp(), storage, log, next_segment, growing: None }
     }
 
     pub(super) fn configure(&mut self, storage: &Storage) {
-        if storage.stamp() != self.storage.stamp() {
+        self.storage = storage.clone();
+        self.abandon_if_outdated();
+    }
+
+    /// A reload changes the stages at once, so the stamp is checked again before an index is saved.
+    fn abandon_if_outdated(&mut self) {
+        let stamp = self.storage.stamp();
+        if std::mem::replace(&mut self.stamp, stamp) != stamp {
             self.abandon();
         }
-        self.storage = storage.clone();
     }
 
     /// Returns the builder for the records of a frame. `read_from` is that of the walker before the frame.
@@ -53,12 +61,7 @@ impl Follower {
         growing.next_seq = frame.seq + 1;
         if growing.writer.begin_frame(offset, frame, read_from) {
             // A search then has to read only the last block to complete the table.
-            self.catalog.insert_unfinished(
-                &self.storage,
-                &self.log,
-                &growing.segment,
-                growing.writer.finished_blocks(),
-            );
+            self.catalog.insert_unfinished(self.stamp, &self.log, &growing.segment, growing.writer.finished_blocks());
         }
         Some(growing.writer.builder())
     }
@@ -79,6 +82,7 @@ impl Follower {
 
     /// Saves the index if its segment is sealed and has no further frame.
     pub(super) fn finish_if_complete(&mut self, read_from: Option<u64>) {
+        self.abandon_if_outdated();
         let Some(segment) = self.growing.as_ref().and_then(|growing| self.segment(growing.segment.number)) else {
             return;
         };

@@ -23,6 +23,7 @@ pub(crate) struct Pass {
 }
 
 struct Shard {
+    log: Log,
     walker: Walker,
     /// Only a WAL that retains records has one.
     follower: Option<Follower>,
@@ -31,7 +32,8 @@ struct Shard {
 impl Pass {
     pub(crate) fn new(storage: &Storage, signal: Signal, view: Option<View>, searcher: &Searcher) -> Pass {
         let shard = |log: &Log| Shard {
-            walker: Walker::of_names(storage.labels.clone()),
+            log: log.clone(),
+            walker: storage.walker().of_names(),
             follower: log.retains().then(|| Follower::new(searcher.catalog.clone(), storage.clone(), log.clone())),
         };
 
@@ -43,7 +45,7 @@ impl Pass {
 
     /// Applies the labels of a reloaded configuration.
     pub(crate) fn configure(&mut self, storage: &Storage) {
-        for Shard { walker, follower } in &mut self.shards {
+        for Shard { walker, follower, .. } in &mut self.shards {
             walker.set_labels(storage.labels.clone());
             if let Some(follower) = follower {
                 follower.configure(storage);
@@ -55,14 +57,14 @@ impl Pass {
     ///
     /// Returns false if the frame cannot be decoded. Its records before the fault are counted.
     pub(crate) fn add(&mut self, shard: usize, frame: &Frame, is_recent: bool) -> bool {
-        let Shard { walker, follower } = &mut self.shards[shard];
+        let Shard { log, walker, follower } = &mut self.shards[shard];
         let before = Position { seq: frame.seq, read_from: walker.read_from() };
 
         let mut visitors = Visitors {
             counter: if is_recent { self.counter.as_mut() } else { None },
             builder: follower.as_mut().and_then(|follower| follower.begin_frame(frame, before.read_from)),
         };
-        let is_valid = walker.walk(frame, &mut visitors);
+        let is_valid = walker.walk(log, frame, &mut visitors);
 
         if let Some(builder) = visitors.builder
             && !is_valid
@@ -85,7 +87,7 @@ impl Pass {
 
     /// Saves the indexes of segments that were sealed after their last frame. Call it when no frame is unread.
     pub(crate) fn finish_sealed(&mut self) {
-        for Shard { walker, follower } in &mut self.shards {
+        for Shard { walker, follower, .. } in &mut self.shards {
             if let Some(follower) = follower {
                 follower.finish_if_complete(walker.read_from());
             }
@@ -105,6 +107,12 @@ struct Visitors<'a> {
 }
 
 impl Visitor for Visitors<'_> {
+    fn times_may_change(&mut self, boot: u64) {
+        if let Some(builder) = &mut self.builder {
+            builder.times_may_change(boot);
+        }
+    }
+
     fn frame(&mut self, frame: &DecodedFrame) {
         if let Some(counter) = &mut self.counter {
             counter.begin_frame(frame);

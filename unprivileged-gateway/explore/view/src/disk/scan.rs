@@ -12,7 +12,7 @@ use super::held::Held;
 use super::part::{Part, SortKey};
 use super::queries::{Candidate, Matcher, Request};
 use super::table::{Block, Extent};
-use super::walk::{Head, Sender, Visitor, Walker};
+use super::walk::{Head, Sender, Visitor};
 use super::worker::{Stopped, Turn};
 use bloom::Selected;
 use model::otlp::RequestKind;
@@ -148,7 +148,7 @@ impl Scan<'_> {
             let to = visits.len().min(position + READ_AHEAD_BLOCKS);
             read_ahead_upto = from + read_ahead(segment, visit.segment_index, selected.as_ref(), &visits[from..to]);
 
-            let walker = walkers.entry(segment.log.name()).or_insert_with(|| Walker::new(storage.labels.clone()));
+            let walker = walkers.entry(segment.log.name()).or_insert_with(|| storage.walker());
             let mut unreadable = 0;
             for extent in &extents {
                 unreadable += segment.read(extent, walker, self);

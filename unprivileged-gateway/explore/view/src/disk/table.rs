@@ -49,6 +49,8 @@ pub(super) struct Block {
     pub(super) longest_ns: u64,
     /// Whether some records were unreadable. Such a block is always read, so that a search can report them.
     pub(super) is_damaged: bool,
+    /// The boot whose clock was not set when its times were read, if they depend on that.
+    unset_boot: Option<u64>,
     /// The starts of its sections after the first. Only a block with filters has any.
     sections: Vec<SectionStart>,
 }
@@ -73,6 +75,10 @@ impl Table {
     /// The offset up to which the segment has been read.
     pub(super) fn end(&self) -> u64 {
         self.blocks.last().map_or(0, |block| block.offsets.end)
+    }
+
+    pub(super) fn unset_boot(&self) -> Option<u64> {
+        self.blocks.iter().find_map(|block| block.unset_boot)
     }
 
     /// Whether it was made with knowledge of the lines that are unfinished at the end of the previous segment.
@@ -220,7 +226,7 @@ impl TableWriter {
             if self.begin_frame(offset, &frame, walker.read_from()) {
                 turn.pass()?;
             }
-            if !walker.walk(&frame, &mut self.builder) {
+            if !walker.walk(log, &frame, &mut self.builder) {
                 self.builder.add_damage();
             }
         }
@@ -339,6 +345,10 @@ fn with_texts(filters: &mut Option<FilterWriter>) -> Option<&mut FilterWriter> {
 }
 
 impl Visitor for Builder {
+    fn times_may_change(&mut self, boot: u64) {
+        self.block.unset_boot = Some(boot);
+    }
+
     fn request(&mut self, _: RequestKind, raw: &[u8]) -> bool {
         if let Some(filters) = with_texts(&mut self.filters) {
             filters.add_words(raw);

@@ -26,6 +26,7 @@ use process::{FrameFields, GroupContext, LineRecord, RecordView, StageSignal};
 use std::borrow::Cow;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
+use store::Outlet;
 use store::frame_codec::DecodedFrame;
 use store::reader::BATCH_BYTES;
 use store::reader::file_lines::Chunk;
@@ -162,6 +163,9 @@ impl<'a> Head<'a> {
 }
 
 pub(super) trait Visitor {
+    /// The times of the next frame hold only until the clock of this boot is set.
+    fn times_may_change(&mut self, _boot: u64) {}
+
     /// It is called before the records of each frame.
     fn frame(&mut self, _frame: &DecodedFrame) {}
     /// Returns whether to walk an OTLP request.
@@ -174,6 +178,7 @@ pub(super) trait Visitor {
 
 /// Walks the frames of one WAL in their order.
 pub(super) struct Walker {
+    outlet: Outlet,
     labels: Arc<FileLabels>,
     assembler: LineAssembler,
     /// The frame after the last one that the assembler has seen.
@@ -190,9 +195,10 @@ pub(super) struct Walker {
 type Senders = Generations<Arc<Sender>>;
 
 impl Walker {
-    pub(super) fn new(labels: Arc<FileLabels>) -> Walker {
+    pub(super) fn new(outlet: Outlet, labels: Arc<FileLabels>) -> Walker {
         let assembler = LineAssembler::new(SEARCHED_BYTES_MAX, OPEN_LINES_BYTES_MAX);
         Walker {
+            outlet,
             labels,
             assembler,
             next_seq: 0,
@@ -203,8 +209,8 @@ impl Walker {
     }
 
     /// Returns a walker whose senders are so small that it can remember those of thousands of pods.
-    pub(super) fn of_names(labels: Arc<FileLabels>) -> Walker {
-        Walker { senders: Senders::new(NAMED_SENDERS_BYTES_MAX), reads_only_names: true, ..Walker::new(labels) }
+    pub(super) fn of_names(self) -> Walker {
+        Walker { senders: Senders::new(NAMED_SENDERS_BYTES_MAX), reads_only_names: true, ..self }
     }
 
     pub(super) fn set_labels(&mut self, labels: Arc<FileLabels>) {
@@ -237,19 +243,33 @@ impl Walker {
             else {
                 return;
             };
-            let chunks = batch.frames.iter().filter(|frame| frame.seq < seq && !is_copy(frame)).filter_map(Chunk::open);
-            for chunk in chunks {
-                chunk.read_open_lines(&mut self.assembler);
+            for frame in batch.frames.iter().filter(|frame| frame.seq < seq && !is_copy(frame)) {
+                if let Ok(frame) = self.outlet.prepare(log.name(), frame)
+                    && let Some(chunk) = Chunk::open(&frame)
+                {
+                    chunk.read_open_lines(&mut self.assembler);
+                }
             }
         }
     }
 
-    /// Returns false if the frame cannot be decoded. Some of its records may have been visited by then.
-    pub(super) fn walk(&mut self, frame: &Frame, visitor: &mut impl Visitor) -> bool {
+    /// Walks a frame of `log` as it may leave the gateway. Returns false if it cannot be decoded. Some of its records
+    /// may have been visited by then.
+    pub(super) fn walk(&mut self, log: &Log, frame: &Frame, visitor: &mut impl Visitor) -> bool {
         self.next_seq = frame.seq + 1;
         if is_copy(frame) {
             return true;
         }
+        let unset_boot = self.outlet.unset_boot();
+        let Ok(prepared) = self.outlet.prepare(log.name(), frame) else { return false };
+        if let (Some(boot), Cow::Owned(_)) = (unset_boot, &prepared) {
+            visitor.times_may_change(boot);
+        }
+        self.walk_prepared(&prepared, visitor)
+    }
+
+    /// Like [`Walker::walk`], for a frame that needs no preparation.
+    pub(super) fn walk_prepared(&mut self, frame: &Frame, visitor: &mut impl Visitor) -> bool {
         let Some(chunk) = Chunk::open(frame) else { return false };
         visitor.frame(&chunk.decoded);
         self.walk_lines(&chunk, visitor);

@@ -277,6 +277,13 @@ impl Profiles {
         window.samples
     }
 
+    /// Removes the windows that were received before a time.
+    pub(super) fn expire(&mut self, before: u64) {
+        while self.oldest().is_some_and(|at| at < before) {
+            self.pop();
+        }
+    }
+
     pub(super) fn oldest(&self) -> Option<u64> {
         self.windows.front().map(|window| window.received_at)
     }

@@ -56,6 +56,7 @@ impl Node {
             has_handed_over: false,
             directory: directory.path().join("search"),
             logs,
+            outlet: Default::default(),
             labels: Arc::default(),
             calls: Default::default(),
         };

@@ -49,6 +49,7 @@ struct Piece {
     /// The position of its WAL among those of the signal.
     shard: usize,
     log: Log,
+    outlet: store::Outlet,
     segment: SegmentInfo,
     range: Range<u64>,
     side: usize,
@@ -67,7 +68,9 @@ impl Piece {
         let all = all.map_while(move |read| read.map_err(note).ok());
         let is_wanted =
             |frame: &Frame| self.range.contains(&(frame.appended_at / MS_NS)) && !self.log.is_handed_over(frame.seq);
-        all.map(|(_, frame)| frame).filter(is_wanted)
+        let prepare = |frame| self.outlet.prepare(self.log.name(), &frame).map(std::borrow::Cow::into_owned);
+        let all = all.map(|(_, frame)| frame).filter(is_wanted);
+        all.map_while(move |frame| prepare(frame).map_err(io::Error::other).map_err(note).ok())
     }
 
     /// Returns the number of its records, if that is known without reading them.
@@ -85,7 +88,15 @@ fn pieces(store: &Store, signal: Signal, range: &Range<u64>, side: usize) -> Vec
         let overlaps = |it: &SegmentInfo| {
             it.begun_at / MS_NS < range.end && it.sealed_at.is_none_or(|at| at / MS_NS >= range.start)
         };
-        let piece = |segment| Piece { signal, shard, log: log.clone(), segment, range: range.clone(), side };
+        let piece = |segment| Piece {
+            signal,
+            shard,
+            log: log.clone(),
+            outlet: store.outlet().clone(),
+            segment,
+            range: range.clone(),
+            side,
+        };
         pieces.extend(log.segments().into_iter().filter(overlaps).map(piece));
     }
     pieces.sort_by_key(|piece| std::cmp::Reverse(piece.segment.begun_at));
@@ -109,17 +120,13 @@ impl Trial {
         // The new stages may read fields that the active ones have parsed and not stored.
         let parsers = config.process.iter().filter(|stage| stage.parse.is_some() && !change.process.is_empty());
         let parsers = parsers.filter(|stage| change.process.iter().all(|new| new.name != stage.name));
-        let mut changed = Config { process: parsers.chain(&change.process).cloned().collect(), ..config.clone() };
-        for stage in &mut changed.process {
-            // Another node must not make this one read a file.
-            stage.forget_key_file();
-        }
+        let changed = Config { process: parsers.chain(&change.process).cloned().collect(), ..config.clone() };
         let mut instruments = Instruments::new(fastrand::u64(..));
         instruments.configure(changed.instruments(&config.node.name), now_ms * MS_NS);
         let interval =
             |it: &config::Stage| it.metric.as_ref().map(|it| it.interval).or(it.sum.as_ref().map(|it| it.interval));
         Ok(Trial {
-            stages: Stages::new(&changed, &Default::default()).map_err(|error| error.to_string())?,
+            stages: Stages::previewed(&changed, Default::default()).map_err(|error| error.to_string())?,
             has_stages: !change.process.is_empty(),
             is_everywhere: change.is_everywhere(),
             instruments,

@@ -151,7 +151,7 @@ fn cluster(api: &mut Document) {
         .in_path("id", Kind::Text, "The node ID as 32 hexadecimal digits.")
         .body::<NodeReport>()
         .status(204, "The report was recorded.")
-        .status(101, "The request had `Upgrade: bulkhead-query/1`, and its connection now carries queries.")
+        .status(101, "The connection now carries TLS (`Upgrade: bulkhead-fleet/1`) or queries (`bulkhead-query/1`).")
         .errors(&[(413, "The report is larger than 16 KiB.")]);
 }
 

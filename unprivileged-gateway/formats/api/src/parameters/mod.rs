@@ -168,7 +168,7 @@ impl Parameters for () {
 /// Whether it is no error if this parameter is unknown or repeated.
 fn is_ignored(name: &str, caller: Caller) -> bool {
     let is_mark = caller == Caller::ReadingClient && MARKS.contains(&name);
-    caller == Caller::Node || is_mark || name == "token" || name.starts_with('_')
+    caller == Caller::Node || is_mark || name.starts_with('_')
 }
 
 /// Sets the fields from a query string, and checks that all required ones are given.
@@ -249,8 +249,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn another_node_gets_the_filters_as_every_version_spells_them_but_no_credential() {
-        let query = "q=a%20b+c%C3%A9%zz&label.a=1&label.b=2&level=warn,error&context=true&token=t&_=1&held=1&unknown=";
+    fn another_node_gets_the_filters_as_every_version_spells_them() {
+        let query = "q=a%20b+c%C3%A9%zz&label.a=1&label.b=2&level=warn,error&context=true&_=1&held=1&unknown=";
         let parameters = SearchLogsParameters::decode(query, Caller::ReadingClient).unwrap();
         assert_eq!(parameters.filter.q, "a b cé%zz");
         assert_eq!(parameters.encode(), "context=1&q=a+b+c%C3%A9%25zz&level=warn%2Cerror&label.a=1&label.b=2");

@@ -154,6 +154,13 @@ impl Instruments {
         last
     }
 
+    /// Ends the series of a stage, and appends their last values to `last`. Later values begin new ones.
+    pub fn restart(&mut self, stage: &str, now: u64, last: &mut Vec<Export>) {
+        let Some(Measured { settings, table, .. }) = self.by_stage.remove(stage) else { return };
+        let start = table.finish(now, last);
+        self.by_stage.insert(stage.to_owned(), Measured::new(settings, start));
+    }
+
     pub fn add(&mut self, stage: &str, measurements: &StoredMeasurements, now: u64) {
         let Some(Measured { settings, table, overflowed }) = self.by_stage.get_mut(stage) else { return };
         let of_resource = 2 + settings.tenant_attributes.len();

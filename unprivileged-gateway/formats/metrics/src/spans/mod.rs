@@ -136,21 +136,42 @@ impl Analyzer {
     /// Applies new settings. Metrics whose settings have changed start again, and their last values are returned.
     pub fn configure(&mut self, settings: Settings, now: u64) -> Vec<Export> {
         let mut last = Vec::new();
-        if settings.span_metrics != self.settings.span_metrics {
-            let end = self.span_metrics.take().map_or(now, |old| old.table.finish(now, &mut last));
-            self.span_metrics = settings.span_metrics.as_ref().map(|new| SpanMetrics::new(new, end));
+        let earlier = std::mem::replace(&mut self.settings, settings);
+        if earlier.span_metrics != self.settings.span_metrics {
+            self.restart_span_metrics(now, &mut last);
         }
-        if settings.graph != self.settings.graph {
-            let end = self.outputs.graph.take().map_or(now, |old| old.table.finish(now, &mut last));
-            self.outputs.graph = settings.graph.as_ref().map(|new| Graph::new(new, end));
+        if earlier.graph != self.settings.graph {
+            self.restart_graph(now, &mut last);
         }
+        self.register_names();
+        last
+    }
+
+    /// Ends all series, and returns their last values. Later spans begin new ones.
+    pub fn restart(&mut self, now: u64) -> Vec<Export> {
+        let mut last = Vec::new();
+        self.restart_span_metrics(now, &mut last);
+        self.restart_graph(now, &mut last);
+        self.register_names();
+        last
+    }
+
+    fn restart_span_metrics(&mut self, now: u64, last: &mut Vec<Export>) {
+        let end = self.span_metrics.take().map_or(now, |old| old.table.finish(now, last));
+        self.span_metrics = self.settings.span_metrics.as_ref().map(|new| SpanMetrics::new(new, end));
+    }
+
+    fn restart_graph(&mut self, now: u64, last: &mut Vec<Export>) {
+        let end = self.outputs.graph.take().map_or(now, |old| old.table.finish(now, last));
+        self.outputs.graph = self.settings.graph.as_ref().map(|new| Graph::new(new, end));
+    }
+
+    fn register_names(&mut self) {
         self.names = Names::default();
-        self.parties.configure(&settings.calls, &mut self.names);
+        self.parties.configure(&self.settings.calls, &mut self.names);
         if let Some(span_metrics) = &mut self.span_metrics {
             span_metrics.register(&mut self.names);
         }
-        self.settings = settings;
-        last
     }
 
     /// Counts the spans of a request. A malformed request is read up to its first error.

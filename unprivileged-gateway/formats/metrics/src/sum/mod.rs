@@ -93,6 +93,15 @@ pub struct Export {
 }
 
 impl Export {
+    fn empty(origin: Origin) -> Export {
+        Export { origin, request: Vec::new(), items: 0, change: Change::default() }
+    }
+
+    fn add_preview(&mut self, sum: &Sum, at_ms: u64) {
+        let total = &sum.preview();
+        self.add(&Point { shape: &sum.shape, labels: &sum.labels, total, at_ms, is_first: false, has_ended: false });
+    }
+
     fn add(&mut self, point: &Point<'_>) {
         let write = if self.origin.target.is_some() { series::write } else { otlp::write };
         self.items += write(point, &mut self.request);
@@ -388,13 +397,25 @@ impl SeriesAggregator {
         let mut by_origin: BTreeMap<Origin, Export> = BTreeMap::new();
         for sum in self.sums.values() {
             let origin = origin_of(sum);
-            let new = || Export { origin: origin.clone(), request: Vec::new(), items: 0, change: Change::default() };
-            let total = &sum.preview();
-            let point =
-                Point { shape: &sum.shape, labels: &sum.labels, total, at_ms, is_first: false, has_ended: false };
-            by_origin.entry(origin.clone()).or_insert_with(new).add(&point);
+            by_origin.entry(origin.clone()).or_insert_with(|| Export::empty(origin)).add_preview(sum, at_ms);
         }
         by_origin.into_values().collect()
+    }
+
+    /// Removes each sum for whose point `is_unwanted` holds. It is no [`Change`], so the state must be saved
+    /// afterwards.
+    pub fn remove_where(&mut self, at_ms: u64, is_unwanted: impl Fn(Export) -> bool) {
+        let mut unwanted = Vec::new();
+        for (id, sum) in &self.sums {
+            let mut export = Export::empty(origin_of(sum));
+            export.add_preview(sum, at_ms);
+            if is_unwanted(export) {
+                unwanted.push(*id);
+            }
+        }
+        for id in unwanted {
+            self.take(id);
+        }
     }
 
     /// Passes changes to `write` that bring an empty aggregator into the present state.

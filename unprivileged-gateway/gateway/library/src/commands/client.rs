@@ -189,7 +189,12 @@ impl Client {
         // Only the routes below `/api` report errors as JSON.
         let text = || if is_text { String::from_utf8_lossy(&body).into_owned() } else { String::new() };
         let reported = self.parse::<ErrorResponse>(&body).map_or_else(|_| text(), |response| response.error);
-        let reported = if reported.is_empty() { "no error message" } else { &reported };
+        let reported = match status.as_u16() {
+            // The HTTP library sends this status without a body.
+            414 | 431 => format!("the request exceeds {} KiB; shorten its filters", admin::HEADER_BYTES_MAX >> 10),
+            _ if reported.is_empty() => "no error message".to_owned(),
+            _ => reported,
+        };
         let help = if status == 401 {
             "; pass its configuration with -c, or its storage directory, such as --storage /var/lib/bulkhead; on \
              another machine, set BULKHEAD_SET=http.auth.bearer_file=FILE to a file with its token"

@@ -10,6 +10,7 @@ use config::server::{Auth, ServerTls};
 use config::{ClientTls, Config, DestinationRef, DestinationTls, SecretSource};
 use futures_util::future::join_all;
 use net::certificate::{Pem, TlsError};
+use peers::fleet::key::FleetKey;
 use peers::join::{Authority, Identity, Token};
 use receive::journal;
 use serde::{Deserialize, Serialize};
@@ -89,6 +90,10 @@ fn own_files(config: &Config, results: &mut Vec<PreflightResult>) {
     }
     if let Some(file) = &config.http.read_token_file {
         credential("http.read_token_file", file, results);
+    }
+    let of_node = config.fleet.as_ref().and_then(|fleet| fleet.key_file.as_ref());
+    for (path, file) in [("http.fleet_key_file", config.http.fleet_key_file.as_ref()), ("fleet.key_file", of_node)] {
+        results.extend(file.map(|file| contents(path, file, FleetKey::read(file, None).map(|_| "a key"))));
     }
 }
 

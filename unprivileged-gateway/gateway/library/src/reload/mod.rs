@@ -27,6 +27,8 @@ use tokio_util::sync::CancellationToken;
 
 /// A reload fails if its files cannot be read within this time.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
+/// A reload waits this long for a running sync. Otherwise it would stop the destinations, and then wait for the disk.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What has caused a reload.
 enum Trigger {
@@ -34,6 +36,8 @@ enum Trigger {
     /// A client of the API, which waits for the result.
     Request(oneshot::Sender<ReloadResult>),
     FileChange,
+    /// The disk responds again, after a reload was refused because of it.
+    Disk,
 }
 
 impl Trigger {
@@ -43,6 +47,7 @@ impl Trigger {
             Trigger::HangUp => "SIGHUP",
             Trigger::Request(_) => "/-/reload",
             Trigger::FileChange => "a changed file",
+            Trigger::Disk => "an earlier reload",
         }
     }
 }
@@ -52,11 +57,13 @@ struct FilePoller {
     watch: Watch,
     schedule: Arc<Schedule>,
     next_poll: Instant,
+    waits_for_disk: bool,
 }
 
 impl FilePoller {
     fn new(versions: files::FileVersions, schedule: Arc<Schedule>) -> FilePoller {
-        FilePoller { watch: Watch::new(versions), next_poll: schedule.next_tick(files::POLL_INTERVAL), schedule }
+        let next_poll = schedule.next_tick(files::POLL_INTERVAL);
+        FilePoller { watch: Watch::new(versions), next_poll, schedule, waits_for_disk: false }
     }
 
     /// Records a poll and schedules the next one. Returns whether the files have changed and are stable.
@@ -103,6 +110,7 @@ impl Reloader {
                 Ok(loaded) => self.apply(&loaded, trigger.name()).await,
                 Err(error) => Err(self.refuse(trigger.name(), error)),
             };
+            poller.waits_for_disk = matches!(result, Err(ReloadError::DiskHangs));
             self.report(trigger, result);
         }
         self.parts.end().await;
@@ -130,6 +138,9 @@ impl Reloader {
                     if is_due {
                         return Some(Trigger::FileChange);
                     }
+                    if poller.waits_for_disk && self.parts.disk_responds(files::POLL_INTERVAL / 10) {
+                        return Some(Trigger::Disk);
+                    }
                 }
             }
         }
@@ -153,6 +164,9 @@ impl Reloader {
     }
 
     async fn apply(&mut self, loaded: &Loaded, trigger: &str) -> ReloadResult {
+        if !self.parts.disk_responds(SYNC_TIMEOUT) {
+            return Err(self.refuse(trigger, ReloadError::DiskHangs));
+        }
         let (config, needs_restart) = config::restart_only::retain_fixed(&self.config.load(), loaded.config.clone());
         let plan = self.parts.plan(&config);
         let plan = plan.map_err(|error| self.refuse(trigger, ReloadError::NotApplied(error.into())))?;

@@ -107,7 +107,7 @@ impl SharedServices {
             watched.pods.chosen().set_attributes(target, names);
         }
         watched.pods.require(stages.pod_needs(config));
-        storage.intake.set_stages(stages);
+        storage.set_stages(stages);
 
         // Only remote write 2.0 and OTLP carry the start times of scraped series.
         let needs_start_times = config.send.remote_write.values().any(|to| to.protocol == 2)
@@ -175,6 +175,11 @@ impl Parts {
         let mut all = self.supervisor.secrets();
         all.extend(self.process.iter().filter_map(Stage::key_file));
         all.into_iter().collect()
+    }
+
+    /// Whether every sync that is running ends within `timeout`.
+    pub(super) fn disk_responds(&self, timeout: Duration) -> bool {
+        self.services.storage.store.logs().all(|shard| shard.log.commits_within(timeout))
     }
 
     /// Prepares a configuration. It blocks on the disk.

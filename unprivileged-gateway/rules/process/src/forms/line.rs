@@ -180,6 +180,7 @@ impl<'r> LineRecord<'r> {
         at: u64,
         arena: &'a Arena,
     ) -> Result<Value<'a>, Fault> {
+        self.frame.check_unconverted(field)?;
         Ok(match field {
             Field::Identity => Value::Int(xxh3_64_with_seed(&record.text, at) as i64),
             Field::Body => Value::Text(&record.text),
@@ -227,7 +228,10 @@ impl Record for LineRecord<'_> {
         let label = model::aliases::ALIASES.iter().map(|(label, _)| *label).find(|label| is_same(label, key));
         let value =
             if key == SERVICE_NAME { Some(self.service()?) } else { self.label([key].into_iter().chain(label))? };
-        Ok(value.filter(|value| !value.is_empty()).map(Value::Text))
+        match value {
+            Some(value @ [_, ..]) => Ok(Some(Value::Text(value))),
+            _ => self.frame.absent(),
+        }
     }
 
     fn attribute<'a>(&'a self, name: &Name, layer: Layer, _: &'a Arena) -> Result<Option<Value<'a>>, Fault> {
@@ -244,7 +248,11 @@ impl Record for LineRecord<'_> {
                 exact.or_else(|| by_other_spelling(&record.metadata, name)).or_else(|| self.hidden(record, name))
             }
             (Layer::Parsed, OwnPart::Line { parsed, .. }) => {
-                keys.into_iter().find_map(|key| parsed.get(key.as_bytes())).or_else(|| by_other_spelling(parsed, name))
+                let exact = keys.into_iter().find_map(|key| parsed.get(key.as_bytes()));
+                match exact.or_else(|| by_other_spelling(parsed, name)) {
+                    None => return self.frame.unparsed(name, || parsed.get(super::LOST_FIELDS).is_some()),
+                    found => found,
+                }
             }
             _ => None,
         };
@@ -261,7 +269,6 @@ impl Record for LineRecord<'_> {
 
     fn may_lack(&self, key: &[u8]) -> bool {
         self.frame.has_unknown_pod && may_be_of_file_pod(&String::from_utf8_lossy(key))
-            || self.frame.may_lack_parsed(key)
     }
 
     fn can_set(&self, field: Field) -> bool {

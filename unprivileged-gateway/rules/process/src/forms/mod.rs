@@ -26,6 +26,9 @@ use expression::{Arena, Fault, Field, Layer, Level, Name, Record, Value};
 use model::envelope::IntakeMetadata;
 use model::pod_metadata::{MissingMetadata, has_unknown_pod, is_built_in};
 
+/// A stored record has this among its parsed fields if a parser has replaced its line, and so cannot read it again.
+pub(crate) const LOST_FIELDS: &[u8] = b"\0lost";
+
 /// What all records of a frame share.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct FrameFields<'a> {
@@ -42,8 +45,8 @@ pub struct FrameFields<'a> {
     pub has_unknown_pod: bool,
     /// What the resources of an OTLP request may lack.
     pub missing: Option<&'a MissingMetadata>,
-    /// Whether these are stored records, of which a parser may have read fields that were not stored.
-    pub lacks_parsed_fields: bool,
+    /// Whether these records have been stored, so that a parser must not change them again.
+    pub is_stored: bool,
 }
 
 impl<'a> FrameFields<'a> {
@@ -56,7 +59,7 @@ impl<'a> FrameFields<'a> {
             labels: &intake_meta.labels,
             has_unknown_pod: has_unknown_pod(&intake_meta.enrichment),
             missing: intake_meta.missing.as_ref(),
-            lacks_parsed_fields: false,
+            is_stored: false,
         }
     }
 
@@ -65,9 +68,16 @@ impl<'a> FrameFields<'a> {
         self.has_unknown_pod || self.missing.is_some()
     }
 
-    /// Whether a parser may have read a field with this key, which is gone.
-    fn may_lack_parsed(&self, key: &[u8]) -> bool {
-        self.lacks_parsed_fields && !is_built_in(&String::from_utf8_lossy(key))
+    /// Returns the result for a name that no parser has found. `has_lost_fields` tells whether the record has the
+    /// parsed field [`LOST_FIELDS`].
+    fn unparsed(&self, name: &Name, has_lost_fields: impl FnOnce() -> bool) -> Result<Option<Value<'a>>, Fault> {
+        if self.is_stored && !is_built_in(name.text()) && has_lost_fields() { Err(Fault::Unknown) } else { Ok(None) }
+    }
+
+    /// Fails if a stage reads a field of a line or a series back from a request, because the backend's format may have
+    /// changed it: remote write renames metrics, and `alloy_json` wraps lines.
+    fn check_unconverted(&self, field: Field) -> Result<(), Fault> {
+        if self.is_stored && self.sent_as.is_some() && field != Field::Identity { Err(Fault::Unknown) } else { Ok(()) }
     }
 
     /// Returns a field of the frame, or the unset value of any other.

@@ -295,7 +295,12 @@ impl Record for RecordView<'_> {
             // `parse` keeps its fields in the private `MATCHED_FIELD`. A record that is read back from a request to a
             // backend (`sent_as`) has lost them, so `absent` reports them as unknown.
             Layer::Parsed if self.shared.signal == StageSignal::Logs && self.shared.frame.sent_as.is_none() => {
-                find_in_map(name, Map::Encoded(self.content, log_record::MATCHED_FIELD), arena)
+                let parsed = Map::Encoded(self.content, log_record::MATCHED_FIELD);
+                let has_lost_fields = || !matches!(parsed.get(super::LOST_FIELDS, arena), Ok(None));
+                match find_in_map(name, parsed, arena)? {
+                    None => self.shared.frame.unparsed(name, has_lost_fields),
+                    found => Ok(found),
+                }
             }
             Layer::Parsed => self.shared.frame.absent(),
         }
@@ -308,7 +313,6 @@ impl Record for RecordView<'_> {
     fn may_lack(&self, key: &[u8]) -> bool {
         let has_pod = !self.shared.enrichment.is_empty();
         self.shared.frame.missing.is_some_and(|missing| missing.includes(&String::from_utf8_lossy(key), has_pod))
-            || self.shared.frame.may_lack_parsed(key)
     }
 
     fn can_set(&self, field: Field) -> bool {

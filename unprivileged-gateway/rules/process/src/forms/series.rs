@@ -83,6 +83,7 @@ impl<'r> SeriesRecord<'r> {
 
 impl Record for SeriesRecord<'_> {
     fn field<'a>(&'a self, field: Field, arena: &'a Arena) -> Result<Value<'a>, Fault> {
+        self.frame.check_unconverted(field)?;
         Ok(match field {
             Field::Identity => Value::Int(xxh3_64(self.encoded) as i64),
             Field::Service => SERVICE_KEYS.iter().find_map(|key| self.label(key)).map_or(Value::Nil, Value::Text),
@@ -119,7 +120,10 @@ impl Record for SeriesRecord<'_> {
             }
             _ => None,
         };
-        Ok(value.map(Value::Text))
+        match value {
+            Some(value) => Ok(Some(Value::Text(value))),
+            None => self.frame.absent(),
+        }
     }
 
     fn attribute<'a>(&'a self, name: &Name, layer: Layer, _: &'a Arena) -> Result<Option<Value<'a>>, Fault> {

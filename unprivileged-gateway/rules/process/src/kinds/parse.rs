@@ -6,7 +6,7 @@
 use super::{Effect, StageKind};
 use crate::StageSignal;
 use crate::check::StageValidator;
-use crate::forms::RecordView;
+use crate::forms::{LOST_FIELDS, RecordView};
 use crate::lines::LineView;
 use crate::otlp::GroupPass;
 use crate::parsed_otlp::with_parsed;
@@ -90,6 +90,10 @@ impl Parse {
     ) -> Result<FieldEdit, EditError> {
         let arena = Arena::default();
         let text = self.text(view, &arena);
+        if view.shared.frame.is_stored {
+            let parsed = Parsed { matched: fields_of_stored(&self.parser, text), ..Parsed::default() };
+            return with_parsed(view.content, &parsed).map(FieldEdit::Put);
+        }
         let sent = Sent::read(view)?;
 
         // A time in the text is judged against the sender's time, or against the time of receipt if the sender gave 0.
@@ -136,6 +140,22 @@ impl Parse {
     }
 }
 
+/// Returns the fields that conditions see in a text which has been stored after this parser.
+pub(crate) fn fields_of_stored(parser: &Parser, text: &[u8]) -> logs::record::Fields<'static> {
+    let mut fields = logs::record::Fields::default();
+    if parser.settings().line.is_some() {
+        fields.set(LOST_FIELDS, b"true");
+        return fields;
+    }
+
+    let Parsed { labels, metadata, matched, .. } =
+        parser.parse(text, Reference::of_receipt(0), None, &mut History::default());
+    for found in [labels, metadata, matched] {
+        fields.extend(found);
+    }
+    fields
+}
+
 impl StageKind for Parse {
     fn can_drop(&self) -> bool {
         false
@@ -153,6 +173,13 @@ impl StageKind for Parse {
 
     fn line(&self, line: &mut LineView<'_, '_>) -> Effect {
         line.arena.reset();
+        if line.frame.is_stored {
+            let record = line.draft.as_record(line.frame, line.labels);
+            let fields = fields_of_stored(&self.parser, self.text(&record, line.arena));
+            line.draft.matched.extend(fields);
+            return Effect::Matched;
+        }
+
         let mut history = line.draft.history_for_next_parser();
         let reference = Reference { is_placeholder: line.tally.rule.has_placeholder_times, ..line.draft.reference };
         let record = line.draft.as_record(line.frame, line.labels);

@@ -4,7 +4,7 @@
 //! case is ignored, and `_` in a name stands for any sign. `*` stands for any text.
 
 #[derive(Clone, Debug)]
-pub(crate) struct NamePattern {
+pub struct NamePattern {
     /// The texts between the wildcards, in lower case.
     parts: Vec<Box<[u8]>>,
 }
@@ -25,7 +25,7 @@ fn contains_in_order(mut text: &[u8], parts: &[Box<[u8]>]) -> bool {
 
 impl NamePattern {
     /// A name without a letter or a digit has no wildcards, because it would match every key.
-    pub(crate) fn new(name: &str) -> NamePattern {
+    pub fn new(name: &str) -> NamePattern {
         let name = name.to_ascii_lowercase();
         let parts = if name.contains(char::is_alphanumeric) { name.split('*').collect() } else { vec![&*name] };
         NamePattern { parts: parts.into_iter().map(|part| part.as_bytes().into()).collect() }
@@ -41,7 +41,7 @@ impl NamePattern {
     }
 
     #[inline]
-    pub(crate) fn matches(&self, key: &[u8]) -> bool {
+    pub fn matches(&self, key: &[u8]) -> bool {
         match &self.parts[..] {
             [only] => is_equal(only, key),
             [first, middle @ .., last] if key.len() >= first.len() + last.len() => {

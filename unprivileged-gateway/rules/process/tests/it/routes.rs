@@ -20,7 +20,7 @@ const FRAME: FrameFields<'_> = FrameFields {
     labels: &[],
     has_unknown_pod: false,
     missing: None,
-    lacks_parsed_fields: false,
+    is_stored: false,
 };
 
 fn settings(selector: &[(&str, &str)], from: &[&str]) -> RouteSettings {

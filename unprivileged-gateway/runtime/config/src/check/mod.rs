@@ -11,6 +11,7 @@ mod conditions;
 mod connection;
 mod derived_stages;
 mod edge;
+mod hidden_routes;
 mod kubernetes;
 mod label_stages;
 mod local_sources;
@@ -99,6 +100,10 @@ pub(super) fn check(mut config: Config, tree: &Node, tainted: &BTreeSet<String>,
     send::at_most(&config, &mut checker);
     if let Some(fleet) = &config.fleet {
         connection::url(&mut checker, "fleet.url", &fleet.url);
+        if fleet.key_file.is_some() && fleet.bearer_file.is_some() {
+            let message = "`fleet` has both `key_file` and `bearer_file`".to_owned();
+            checker.error("fleet.bearer_file", message, "remove `bearer_file`, because the key replaces the token");
+        }
         if let Some(tls) = &fleet.tls {
             connection::check_tls(&mut checker, "fleet.tls", tls);
         }

@@ -71,7 +71,7 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
                 if let Some(parse) = &stage.parse {
                     check_in_stage(parse, &format!("{path}.parse"), checker);
                 }
-                check_hash_key(&path, stage, checker);
+                check_hash_key(config, &path, stage, checker);
                 check_quota(config, &path, stage, checker);
                 super::derived_stages::check(config, at, stage, checker);
                 stages.extend(stage.compiled(Hasher(Arc::new(|_| 0))));
@@ -89,6 +89,7 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
     }
     for (stage, path) in stages.iter().zip(&places) {
         check_edges_are_covered(config, path, stage, checker);
+        super::hidden_routes::check(config, path, stage, checker);
         let mut earlier = config.process.iter().take_while(|other| other.name != stage.name);
         if stage.signal.signal() == Signal::Logs && earlier.any(|other| other.line.is_some()) {
             check_after_line(config, path, stage, checker);
@@ -123,24 +124,18 @@ fn check_signals(path: &str, stage: &Stage, checker: &mut Checker<'_>) {
     }
 }
 
-/// The records of edges pass no stage of their core.
+/// Of the stages of a core, the records of its edges pass only `redact` and `delete`.
 fn check_edges_are_covered(config: &Config, path: &str, stage: &process::Stage, checker: &mut Checker<'_>) {
-    let names_its_sources = checker.is_written(&format!("{path}.where.source"));
-    if config.receive.edge.is_none() || names_its_sources || !hides(&stage.action) {
+    const HIDING_FUNCTIONS: [&str; 4] = ["replace_", "delete_", "keep_", "SHA"];
+    let process::Action::Transform(groups) = &stage.action else { return };
+    let mut statements = groups.iter().flat_map(|group| &group.statements);
+    let hides = statements.any(|(_, text)| HIDING_FUNCTIONS.iter().any(|name| text.contains(name)));
+    if !hides || config.receive.edge.is_none() || checker.is_written(&format!("{path}.where.source")) {
         return;
     }
-    let message = format!("stage `{}` hides nothing in the records of `receive.edge`, which pass no stage", stage.name);
-    let help = "put the stage on the edges too; `where: { source: '.*' }` then removes this warning";
+    let message = format!("stage `{}` is a `transform`, which the records of `receive.edge` do not pass", stage.name);
+    let help = "hide secrets with `redact` or `delete`; otherwise `where: { source: '.*' }` removes this warning";
     checker.warning(path, message, help);
-}
-
-fn hides(action: &process::Action) -> bool {
-    const HIDING_FUNCTIONS: [&str; 4] = ["replace_", "delete_", "keep_", "SHA"];
-    let process::Action::Transform(groups) = action else {
-        return matches!(action, process::Action::Redact(..) | process::Action::Delete(_));
-    };
-    let mut statements = groups.iter().flat_map(|group| &group.statements);
-    statements.any(|(_, text)| HIDING_FUNCTIONS.iter().any(|name| text.contains(name)))
 }
 
 /// The stage `line` converts all records of `receive.otlp`, so it has no conditions and appears once.
@@ -266,15 +261,16 @@ fn check_quota(config: &Config, path: &str, stage: &Stage, checker: &mut Checker
     }
 }
 
-fn check_hash_key(path: &str, stage: &Stage, checker: &mut Checker<'_>) {
+fn check_hash_key(config: &Config, path: &str, stage: &Stage, checker: &mut Checker<'_>) {
     let key = format!("{path}.redact");
     match (stage.is_hashed(), stage.key_file()) {
-        (true, None) => {
+        (true, None) if config.cluster_key_file().is_none() => {
             let message = format!(
-                "stage `{}` hashes without a key, so short secrets can be recovered by brute force",
+                "stage `{}` hashes without a key, so short secrets could be recovered by brute force",
                 stage.name
             );
-            checker.warning(&format!("{key}.{WITH}"), message, "add `key_file: PATH`, a file with 32 random bytes");
+            let help = "add `key_file: PATH`, and write the key with `head -c 32 /dev/urandom > PATH`";
+            checker.error(&format!("{key}.{WITH}"), message, help);
         }
         (false, Some(_)) => {
             let message = format!("stage `{}` has a `key_file` but does not hash", stage.name);

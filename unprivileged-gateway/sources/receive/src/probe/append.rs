@@ -191,7 +191,7 @@ impl AppendAttempt<'_> {
         }
         let ends_within_line = has_more && file.whole_lines(offset, bytes) != Some(bytes.len());
         // A container runtime writes a long line of a pod as several lines of the file.
-        ends_within_line || (file.pod.is_some() && logs::cri::ends_in_piece(bytes))
+        ends_within_line || (file.root == model::file_roots::PODS && logs::cri::ends_in_piece(bytes))
     }
 
     /// Compares the `len` bytes at `offset` with the watermark of their file. If that lists `100..200`, the bytes

@@ -46,6 +46,13 @@ pub struct Header {
     /// The item's [`IntakeMetadata::hidden`], which earlier versions did not write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hidden: Option<Vec<u32>>,
+    /// Whether `hidden` also holds for the records of edges. Version 0.7 wrote it for them although they passed no
+    /// stage.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub covers_edges: bool,
+    /// Whether a stage may have changed the records after they were routed, so that a replay must not route them again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_tenant: bool,
 }
 
 /// Decodes the payload of a quarantine frame. Returns `None` if it is invalid or a marker.

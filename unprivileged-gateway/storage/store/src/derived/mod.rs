@@ -12,6 +12,7 @@
 //! Limitation: a request whose sync fails counts again in a stage `metric` when its sender repeats it.
 
 mod checkpoint;
+mod forget;
 mod journal;
 mod span_state;
 pub mod spans;
@@ -29,7 +30,7 @@ use model::envelope::{FrameKind, IntakeMetadata};
 use model::signal::Signal;
 use parking_lot::{Mutex, MutexGuard};
 use spans::{SpanRequest, Spans};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -75,7 +76,8 @@ struct Measured {
     unwritten: Vec<Export>,
     /// Whether anything has been counted since the last forced export.
     has_changed: bool,
-    signals: BTreeSet<Signal>,
+    /// The signal of each stage.
+    signals: BTreeMap<String, Signal>,
 }
 
 /// The state of the stages `sum`.
@@ -186,7 +188,7 @@ impl Derived {
             schedules: BTreeMap::new(),
             unwritten: Vec::new(),
             has_changed: false,
-            signals: BTreeSet::new(),
+            signals: BTreeMap::new(),
         };
         let derived = Derived {
             store: store.clone(),
@@ -215,7 +217,7 @@ impl Derived {
 
     /// Whether a stage `metric` applies to a signal.
     pub(crate) fn measures(&self, signal: Signal) -> bool {
-        self.measured.lock().signals.contains(&signal)
+        self.measured.lock().signals.values().any(|measured| *measured == signal)
     }
 
     /// Refuses the metrics of senders while the sums cannot keep up.
@@ -306,7 +308,8 @@ impl Derived {
 
     fn configure_measured(&self, config: &Config) {
         let Measured { instruments, schedules, unwritten, signals, .. } = &mut *self.measured.lock();
-        *signals = config.process.iter().filter(|it| it.metric.is_some()).flat_map(|it| it.signal.iter()).collect();
+        let stages = config.process.iter().filter(|stage| stage.metric.is_some());
+        *signals = stages.filter_map(|stage| Some((stage.name.clone(), stage.signal.iter().next()?))).collect();
         let node = self.store.directory().node().to_string();
         let last_values = instruments.configure(config.instruments(&node), now_ns());
         unwritten.extend(last_values);

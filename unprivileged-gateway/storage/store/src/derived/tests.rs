@@ -36,7 +36,7 @@ impl Counter {
 
     fn open(config: Config, volume: SimulatedVolume) -> Counter {
         let storage = open_on(&volume, &config);
-        storage.intake.set_stages(crate::process::Stages::new(&config, &Default::default()).unwrap());
+        storage.set_stages(crate::process::Stages::new(&config, &Default::default()).unwrap());
         Counter { config, volume, storage }
     }
 

@@ -2,6 +2,7 @@
 
 use crate::frame_codec::DecodedFrame;
 use crate::process::{GROWTH_BYTES_MAX, Stages};
+use bytes::Bytes;
 use logs::cri;
 use logs::file::LogFileInfo;
 use logs::loki::pushed::Pushed;
@@ -11,6 +12,7 @@ use model::envelope::{FileRef, FrameKind, IntakeMetadata};
 use model::labels::Labels;
 use process::lines::{FileRules, FileSource};
 use process::{Pairs, StagePipeline, StageSignal};
+use std::cell::Cell;
 
 pub(super) fn frame(stages: &Stages, pipeline: &StagePipeline, old: &DecodedFrame) -> Result<DecodedFrame, EditError> {
     let DecodedFrame { kind, intake_meta, raw } = old;
@@ -105,22 +107,42 @@ fn chunk(rules: &FileRules<'_>, is_pods: bool, bytes: &[u8], labels: &mut Pairs)
     out
 }
 
-/// Edits a push request for Loki.
-pub(super) fn push(pipeline: &StagePipeline, intake_meta: &IntakeMetadata, request: &[u8]) -> Result<Vec<u8>, String> {
+/// Edits a push request for Loki. Returns `None` if it cannot be read.
+pub(super) fn push(pipeline: &StagePipeline, intake_meta: &IntakeMetadata, request: &Bytes) -> Option<Bytes> {
+    let has_changed = Cell::new(false);
     let edit = |labels: &str, record: &mut Record<'_>| {
-        let labels: Labels = labels.parse().ok()?;
-        let known: Pairs = labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-        let frame = pipeline.frame_fields("", intake_meta);
-        let rules = pipeline.for_file(FileSource { frame, has_fields: true, known: &known, ..FileSource::default() });
-        *record = rules.apply_to_stored(std::mem::take(record));
-
-        let of_stream = rules.labels_over(&[]);
-        let mut labels = labels.edit();
-        for (name, value) in of_stream.iter().map(|(name, value)| (&**name, &**value)).chain(record.labels.iter()) {
-            labels.set(name, value);
-        }
-        Some(labels.finish().to_string())
+        let old = record.clone();
+        let new_labels = entry(pipeline, intake_meta, labels, record)?;
+        has_changed.set(has_changed.get() || *record != old || new_labels != labels);
+        Some(new_labels)
     };
-    let edited = Pushed::read(request).and_then(|push| push.edited(edit));
-    edited.ok_or_else(|| "the item cannot be read, so it cannot pass the new stages `redact` and `delete`".to_owned())
+    let edited = Pushed::read(request)?.edited(edit)?;
+    Some(if has_changed.get() { edited.into() } else { request.clone() })
+}
+
+/// Edits the labels of one stream for Loki. Returns `None` if the text is no such labels.
+pub(super) fn stream_labels(pipeline: &StagePipeline, tenant: &str, labels: &str) -> Option<String> {
+    let intake_meta = IntakeMetadata { tenant: tenant.to_owned(), ..IntakeMetadata::default() };
+    entry(pipeline, &intake_meta, labels, &mut Record::default())
+}
+
+/// Edits an entry of a stream with these labels, and returns its new labels.
+fn entry(
+    pipeline: &StagePipeline,
+    intake_meta: &IntakeMetadata,
+    labels: &str,
+    record: &mut Record<'_>,
+) -> Option<String> {
+    let labels: Labels = labels.parse().ok()?;
+    let known: Pairs = labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    let frame = pipeline.frame_fields("", intake_meta);
+    let rules = pipeline.for_file(FileSource { frame, has_fields: true, known: &known, ..FileSource::default() });
+    *record = rules.apply_to_stored(std::mem::take(record));
+
+    let of_stream = rules.labels_over(&[]);
+    let mut labels = labels.edit();
+    for (name, value) in of_stream.iter().map(|(name, value)| (&**name, &**value)).chain(record.labels.iter()) {
+        labels.set(name, value);
+    }
+    Some(labels.finish().to_string())
 }

@@ -1,189 +1,215 @@
-//! Lets stored records pass the stages `redact` and `delete` that were added after their receipt (ADR 55).
+//! Knows which of the stages `redact` and `delete` each stored frame has passed, and applies the others (ADR 55).
 //!
-//! Each thing that a stage hides has a fingerprint. A frame's *mark* lists those that its records have passed, and a
-//! frame without one has the *baseline*: the mark of the first configuration that this directory has seen. Whoever
-//! reads a frame to send it applies what its mark lacks. The WAL itself is never changed.
+//! Each thing that a stage hides has a fingerprint, and a frame's *mark* lists those that its records have passed. A
+//! frame without a mark has passed none. Only version 0.7 also omitted a mark that equalled the *baseline* of its
+//! directory. The WAL itself is never changed, and readers use [`crate::Outlet`].
 //!
-//! Invariants: a record passes each fingerprint once. A frame that this gateway has appended with the current mark is
-//! not opened again, except within [`APPENDED_WITHIN`] after a change.
+//! Invariants: a record passes every fingerprint that its mark lacks. A frame is skipped unopened only from the
+//! position in its WAL after which every frame was appended with the current stages.
+//!
+//! Limitation: in doubt a record passes a stage again, so a stage with `hash` may hash a hash.
 
 mod edit;
+mod items;
+
+pub(crate) use items::hide_item;
 
 use crate::frame_codec::{self, DecodedFrame};
 use crate::incoming::IncomingFrame;
-use crate::marks::{HASHED, MIXED, Marks, union};
-use crate::process::Stages;
-use crate::quarantine::{Header, ItemFormat};
-use crate::{private_file, recipient, saved_state};
-use arc_swap::ArcSwap;
-use bytes::Bytes;
-use config::Config;
-use model::envelope::{FrameKind, IntakeMetadata};
+use crate::marks::{Marks, union};
+use crate::operations::signal_of;
+use crate::process::{Stages, StagesError};
+use crate::recipient;
+use crate::saved_state::read_at_start;
+use model::edit::EditError;
+use model::envelope::FrameKind;
 use model::signal::Signal;
-use std::borrow::Cow;
-use std::path::Path;
+use parking_lot::{Mutex, RwLock};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::Duration;
-use telemetry::SteadyClock;
-use wal::{Frame, FrameOrigin};
+use wal::{Disk, Durability, Frame, Log};
 
-const FILE: &str = "hiding.json";
-/// A frame whose header has been encoded is appended within this time.
-const APPENDED_WITHIN: Duration = Duration::from_secs(10);
+pub(crate) const FILE: &str = "hiding.json";
 
-pub struct Hiding {
+/// Stored records cannot pass a stage that they lack, so they must not leave.
+#[derive(Debug, thiserror::Error)]
+pub enum CannotHide {
+    #[error("stored records cannot pass a new stage `redact` or `delete`: {0}")]
+    Edit(#[from] EditError),
+    #[error("an item in the format {0:?} cannot be read, so it cannot pass a new stage `redact` or `delete`")]
+    Item(String),
+    #[error(transparent)]
+    Stages(#[from] StagesError),
+}
+
+/// The content of [`FILE`].
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Saved {
+    #[serde(flatten)]
     baseline: Marks,
-    /// Without the file, the next start would assume another baseline, so every frame gets a mark.
-    is_baseline_saved: bool,
-    stages: ArcSwap<Stages>,
-    /// The frames that this gateway has appended after this time on the steady clock have the current mark.
-    current_after: AtomicU64,
-    clock: SteadyClock,
+    /// The marks of the stages whose secrets the derived metrics have forgotten.
+    #[serde(skip_serializing_if = "Marks::is_empty")]
+    forgotten: Marks,
+}
+
+#[derive(Default)]
+pub(crate) struct Hiding {
+    baseline: Marks,
+    /// The file could be neither read nor replaced, so a later start may find another baseline in it.
+    is_baseline_unknown: bool,
+    forgotten: Mutex<Marks>,
+    current: RwLock<Current>,
+}
+
+#[derive(Default)]
+struct Current {
+    stages: Arc<Stages>,
+    /// For each WAL, the first frame from which all have passed `stages`.
+    passed_from: BTreeMap<String, u64>,
+}
+
+fn save(disk: &dyn Disk, saved: &Saved) -> io::Result<()> {
+    let written = disk.replace_file(FILE, &serde_json::to_vec(saved)?, Durability::Synced);
+    written.inspect_err(|error| tracing::warn!(%error, "cannot write {FILE}; the next start tries again"))
+}
+
+/// Returns `None` if the file is missing or damaged.
+fn parse(file: Option<Vec<u8>>) -> Option<Saved> {
+    let saved = serde_json::from_slice(&file?);
+    if let Err(error) = &saved {
+        tracing::warn!(%error, "{FILE} is damaged, so older records pass `redact` and `delete` again");
+    }
+    saved.ok()
 }
 
 impl Hiding {
-    pub(crate) fn open(directory: &Path, config: &Config, clock: SteadyClock) -> Hiding {
-        let path = directory.join(FILE);
-        let saved = saved_state::read_file_at_start(&path).and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        let mut is_baseline_saved = saved.is_some();
-        let baseline: Marks = saved.unwrap_or_else(|| Marks::new(config));
-        if !is_baseline_saved {
-            match private_file::replace(&path, &serde_json::to_vec(&baseline).unwrap_or_default()) {
-                Ok(()) => is_baseline_saved = true,
-                Err(error) => tracing::warn!(%error, "cannot write {FILE}; the next start tries again"),
+    pub(crate) fn open(disk: &dyn Disk) -> Hiding {
+        let saved = parse(read_at_start(FILE, || disk.read_file(FILE)));
+        let is_baseline_unknown = saved.is_none() && save(disk, &Saved::default()).is_err();
+        let Saved { baseline, forgotten } = saved.unwrap_or_default();
+        Hiding { baseline, is_baseline_unknown, forgotten: forgotten.into(), current: RwLock::default() }
+    }
+
+    /// Returns the state for reading the directory of a gateway that does not run. `file` is the content of [`FILE`].
+    pub(crate) fn of_stopped(file: Option<Vec<u8>>, stages: Arc<Stages>) -> Hiding {
+        let current = Current { stages, ..Current::default() };
+        Hiding { baseline: parse(file).unwrap_or_default().baseline, current: current.into(), ..Hiding::default() }
+    }
+
+    pub(crate) fn stages(&self) -> Arc<Stages> {
+        self.current.read().stages.clone()
+    }
+
+    /// `logs` are all WALs of signals that are open.
+    pub(crate) fn set_stages(&self, stages: Arc<Stages>, logs: &[&Log]) {
+        let mut current = self.current.write();
+        if current.stages.hiding.marks != stages.hiding.marks {
+            current.passed_from.clear();
+        }
+        for log in logs {
+            current.passed_from.entry(log.name().to_owned()).or_insert(log.end().0);
+        }
+        current.stages = stages;
+    }
+
+    /// Calls `forget` for each signal that has got a new fingerprint since the last call, also in an earlier process.
+    /// Its second argument is the signal's mark at that time.
+    pub(crate) fn forget_new(&self, disk: &dyn Disk, forget: impl Fn(Signal, &[u32])) {
+        let marks = self.stages().hiding.marks.clone();
+        let mut forgotten = self.forgotten.lock();
+        if *forgotten == marks {
+            return;
+        }
+
+        for signal in Signal::ALL {
+            if !marks.are_passed(signal, forgotten.of(signal)) {
+                forget(signal, forgotten.of(signal));
             }
         }
-        Hiding { baseline, is_baseline_saved, stages: ArcSwap::default(), current_after: 0.into(), clock }
+        // After a failure, the next start only forgets once more.
+        let _ = save(disk, &Saved { baseline: self.baseline.clone(), forgotten: marks.clone() });
+        *forgotten = marks;
     }
 
-    pub(crate) fn set_stages(&self, stages: Arc<Stages>) {
-        if self.stages.load().hiding.marks != stages.hiding.marks {
-            self.expect_earlier_marks();
+    /// Returns the mark to store with a frame that has passed these fingerprints, unless it needs none.
+    pub(crate) fn stored_mark<'a>(&self, signal: Signal, passed: &'a [u32]) -> Option<&'a [u32]> {
+        let is_implied = passed.is_empty() && !self.is_baseline_unknown && self.baseline.of(signal).is_empty();
+        if is_implied { None } else { Some(passed) }
+    }
+
+    /// Returns what a frame without a mark has passed.
+    pub(crate) fn implied_mark(&self, signal: Signal, frame: &Frame) -> &[u32] {
+        // The baseline says nothing about the stages of an edge.
+        if frame.hops > 0 { &[] } else { self.baseline.of(signal) }
+    }
+
+    /// Runs `append`, which adds a frame to `log` that has passed these fingerprints.
+    pub(crate) fn append<T>(&self, signal: Signal, log: &Log, passed: &[u32], append: impl FnOnce() -> T) -> T {
+        // The lock keeps a reload from noting the end of the WAL between this check and the append.
+        let current = self.current.read();
+        if current.stages.hiding.marks.are_passed(signal, passed) {
+            return append();
         }
-        self.stages.store(stages);
+        drop(current);
+
+        let mut current = self.current.write();
+        let appended = append();
+        current.passed_from.insert(log.name().to_owned(), log.end().0);
+        appended
     }
 
-    fn expect_earlier_marks(&self) {
-        self.current_after.fetch_max(self.clock.now_ns() + APPENDED_WITHIN.as_nanos() as u64, Relaxed);
-    }
-
-    /// Returns the mark to store with a frame. `stages` are those that it has passed, unless its source has applied
-    /// earlier ones.
-    pub(crate) fn mark<'a>(&self, incoming: &'a IncomingFrame, stages: &'a Stages) -> Option<Cow<'a, [u32]>> {
-        let current = stages.hiding.marks.of(incoming.signal);
-        let passed = match &incoming.intake_meta.hidden {
-            _ if incoming.items == 0 => current,
-            Some(passed) => passed,
-            None if incoming.kind == FrameKind::LogChunk => &[],
-            None => current,
-        };
-        let mut passed = Cow::Borrowed(passed);
-        if passed != current {
-            self.expect_earlier_marks();
-            // Its last records may have passed the current stages already.
-            if current.contains(&HASHED) {
-                passed = union(&passed, &[HASHED, MIXED]).into();
-            }
-        }
-        if self.is_baseline_saved && passed == self.baseline.of(incoming.signal) { None } else { Some(passed) }
-    }
-
-    /// Like [`Hiding::mark`], for a frame that is made of records which have passed the current stages.
-    pub(crate) fn mark_of_derived(&self, incoming: &IncomingFrame) -> Option<Vec<u32>> {
-        self.mark(incoming, &self.stages.load()).map(Cow::into_owned)
-    }
-
-    /// Makes a frame what may leave the gateway. The records of edges pass no stage.
-    pub fn hide(&self, signal: Signal, frame: &mut Frame) -> Result<(), String> {
-        let stages = self.stages.load();
-        if stages.hiding.marks.of(signal).is_empty() || frame.hops > 0 {
-            return Ok(());
-        }
-        let is_made_of_others =
-            matches!(frame.origin, Some(FrameOrigin::Gateway { .. })) || recipient::is_released(frame);
-        if !is_made_of_others && frame.appended_at > self.current_after.load(Relaxed) {
-            return Ok(());
-        }
-
-        // The encoder quarantines a frame that cannot be opened.
-        let Ok(decoded) = frame_codec::open(frame) else { return Ok(()) };
-        let Some(edited) = self.edited(&stages, signal, &decoded, false)? else { return Ok(()) };
-        let raw = edited.encode();
-        frame.raw_len = raw.len() as u32;
-        (frame.codec, frame.payload) = frame_codec::recompress(frame.codec, raw);
-        (frame.original, frame.location) = (None, None);
-        Ok(())
-    }
-
-    /// Returns a frame for another member, whose baseline may differ. That member applies what the mark still lacks.
-    pub(crate) fn for_member(&self, signal: Signal, mut frame: Frame) -> Frame {
-        if signal == Signal::Profiles || frame.hops > 0 {
-            return frame;
-        }
-        if let Err(why) = self.hide(signal, &mut frame) {
-            tracing::warn!("{why}; they are handed over as they are");
-        }
-        frame_codec::with_metadata(frame, |intake_meta| {
-            let is_unmarked = intake_meta.hidden.is_none();
-            intake_meta.hidden.get_or_insert_with(|| self.baseline.of(signal).to_vec());
-            is_unmarked
-        })
-    }
-
-    /// Returns the payload of a quarantined item as it may leave the gateway. `format` is not that of `remote_write`,
-    /// which must be decompressed first.
-    pub fn hidden_item(
-        &self,
-        signal: Signal,
-        header: &Header,
-        format: ItemFormat,
-        bytes: &Bytes,
-    ) -> Result<Bytes, String> {
-        let stages = self.stages.load();
-        let passed = header.hidden.as_deref().unwrap_or(self.baseline.of(signal));
-        let Some(pipeline) = stages.hiding.missing(signal, passed, true)? else { return Ok(bytes.clone()) };
-
-        let intake_meta = IntakeMetadata {
-            hidden: Some(passed.to_vec()),
-            tenant: header.tenant.clone(),
-            ..IntakeMetadata::default()
-        };
-        let kind = match (format, signal) {
-            (ItemFormat::Loki, _) => return edit::push(&pipeline, &intake_meta, bytes).map(Bytes::from),
-            (ItemFormat::Frame, _) => {
-                let mut decoded = frame_codec::decode(bytes).map_err(|error| error.to_string())?;
-                decoded.intake_meta.hidden = intake_meta.hidden;
-                return Ok(self.edited(&stages, signal, &decoded, false)?.unwrap_or(decoded).encode());
-            }
-            (ItemFormat::Series, _) => FrameKind::Series,
-            (ItemFormat::Otlp, Signal::Logs) => FrameKind::OtlpLogs,
-            (ItemFormat::Otlp, Signal::Traces) => FrameKind::OtlpTraces,
-            (ItemFormat::Otlp, _) => FrameKind::OtlpMetrics,
-            (ItemFormat::Line | ItemFormat::RemoteWrite | ItemFormat::Pprof | ItemFormat::Pyroscope, _) => {
-                return Err(format!("an item in the format {:?} cannot pass the new stages", header.format));
-            }
-        };
-        let decoded = DecodedFrame { kind, intake_meta, raw: bytes.clone() };
-        Ok(self.edited(&stages, signal, &decoded, true)?.unwrap_or(decoded).raw)
-    }
-
-    /// Applies what a frame's mark lacks. Returns `None` if that changes nothing.
-    fn edited(
-        &self,
-        stages: &Stages,
-        signal: Signal,
-        decoded: &DecodedFrame,
-        is_request: bool,
-    ) -> Result<Option<DecodedFrame>, String> {
-        let passed = decoded.intake_meta.hidden.as_deref().unwrap_or(self.baseline.of(signal));
-        let Some(pipeline) = stages.hiding.missing(signal, passed, is_request)? else { return Ok(None) };
-        let mut edited = edit::frame(stages, &pipeline, decoded)
-            .map_err(|error| format!("stored records cannot pass a new stage `redact` or `delete`: {error}"))?;
-        if edited == *decoded {
+    /// Applies what a frame of the WAL `log` lacks, and returns `None` if that changes nothing. `first_seq` is the
+    /// oldest frame from which its records may come.
+    pub(crate) fn hide(&self, log: &str, first_seq: u64, frame: &Frame) -> Result<Option<Frame>, CannotHide> {
+        let current = self.current.read();
+        if current.stages.hiding.marks.is_empty() {
             return Ok(None);
         }
-        edited.intake_meta.hidden = Some(union(passed, stages.hiding.marks.of(signal)));
-        Ok(Some(edited))
+        // A copy is appended without the intake, and its records are older than its position.
+        if current.passed_from.get(log).is_some_and(|from| first_seq >= *from) && !recipient::is_released(frame) {
+            return Ok(None);
+        }
+        let stages = current.stages.clone();
+        drop(current);
+
+        let Some(signal) = signal_of(log) else { return items::hide_frame(&stages, frame) };
+        if stages.hiding.marks.of(signal).is_empty() {
+            return Ok(None);
+        }
+        // A later version has written a frame that cannot be opened, and the encoder quarantines it.
+        let Ok(decoded) = frame_codec::open(frame) else { return Ok(None) };
+        let passed = decoded.intake_meta.hidden.as_deref().unwrap_or(self.implied_mark(signal, frame));
+        let edited = edited(&stages, signal, passed, &decoded)?;
+        Ok(edited.map(|edited| frame_codec::with_content(frame, &edited)))
     }
+}
+
+/// Returns the fingerprints that a new frame has passed: those of `stages`, unless its source has applied earlier ones.
+pub(crate) fn passed_on_receipt<'a>(incoming: &'a IncomingFrame, stages: &'a Stages) -> &'a [u32] {
+    let current = stages.hiding.marks.of(incoming.signal);
+    match &incoming.intake_meta.hidden {
+        _ if incoming.items == 0 => current,
+        Some(passed) => passed,
+        None if incoming.kind == FrameKind::LogChunk => &[],
+        None => current,
+    }
+}
+
+/// Applies the fingerprints that `passed` lacks. Returns `None` if that changes nothing.
+pub(crate) fn edited(
+    stages: &Stages,
+    signal: Signal,
+    passed: &[u32],
+    decoded: &DecodedFrame,
+) -> Result<Option<DecodedFrame>, CannotHide> {
+    let Some(pipeline) = stages.hiding.for_frame(signal, passed, decoded)? else { return Ok(None) };
+    let mut edited = edit::frame(stages, &pipeline, decoded)?;
+    if edited == *decoded {
+        return Ok(None);
+    }
+    edited.intake_meta.hidden = Some(union(passed, stages.hiding.marks.of(signal)));
+    Ok(Some(edited))
 }

@@ -65,11 +65,12 @@ impl Intake {
     }
 
     /// Sets the stages for subsequent frames; frames in progress use the previous ones.
-    pub fn set_stages(&self, stages: Arc<Stages>) {
+    pub(crate) fn set_stages(&self, stages: Arc<Stages>) {
         stages.announce(self.store.telemetry());
         stages.pipeline.attach(&self.derived.registry);
         self.store.quarantine().set_hidden(stages.hiding.marks.clone());
-        self.store.hiding().set_stages(stages.clone());
+        let logs = Vec::from_iter(self.store.logs().map(|shard| &shard.log));
+        self.store.outlet().hiding.set_stages(stages.clone(), &logs);
         self.stages.store(stages);
     }
 
@@ -132,11 +133,12 @@ impl Intake {
             return self.append_only_derived(incoming, &processed, contribution, spans, None);
         };
 
-        let header = self.encode_header(incoming, &stages, spans.is_some());
+        let passed = crate::hiding::passed_on_receipt(incoming, &stages);
+        let header = self.encode_header(incoming, passed, spans.is_some());
         // The companion is a second frame with what the records add to derived metrics. One sync covers both.
         let has_frame = true;
         let appended = self.derived.contribute(contribution, spans, has_frame, |companion| {
-            self.store.append_frame(signal_log, incoming, &header, Extras { original, after, companion })
+            self.store.append_frame(signal_log, incoming, &header, Extras { original, after, companion, passed })
         })?;
 
         // Any other result is a repeat, or will be sent again, and must not be counted twice.
@@ -181,9 +183,9 @@ impl Intake {
 
     /// The header marks spans that are counted here, so that a gateway which receives them does not count them again.
     /// It marks logs and scrapes whose times may be wrong, and tells what the stages have hidden.
-    fn encode_header(&self, incoming: &IncomingFrame, stages: &Stages, are_spans_counted: bool) -> Vec<u8> {
-        let hidden = self.store.hiding().mark(incoming, stages);
-        let header = |intake_meta: &IntakeMetadata| header_with_hidden(incoming.kind, intake_meta, hidden.as_deref());
+    fn encode_header(&self, incoming: &IncomingFrame, passed: &[u32], are_spans_counted: bool) -> Vec<u8> {
+        let mark = self.store.outlet().hiding.stored_mark(incoming.signal, passed);
+        let header = |intake_meta: &IntakeMetadata| header_with_hidden(incoming.kind, intake_meta, mark);
         if let Some(mark) = self.store.unset_clock().mark(incoming.kind, &incoming.intake_meta) {
             header(&IntakeMetadata { clock: Some(mark), ..incoming.intake_meta.clone() })
         } else if are_spans_counted {

@@ -1,7 +1,8 @@
-//! Appends the frames of other gateways unchanged, with one more hop and their node, epoch and sequence number.
+//! Appends the frames of other gateways, with one more hop and their node, epoch and sequence number.
 //!
 //! Duplicates are recognised by that origin. Only the number of records is checked; a reader that cannot decode a frame
-//! quarantines it. Only the mark of [`crate::spans`] and a [`crate::name_label`] may be added to it.
+//! quarantines it. The frames of edges pass the stages `redact` and `delete` that they lack, before any metric is
+//! derived from them. Otherwise only the mark of [`crate::spans`] and a [`crate::name_label`] may be added to a frame.
 //!
 //! That *mark* says that the spans are counted in span metrics. A frame's *done set* lists the destinations that skip
 //! it. A *copy* repeats held-back records for one destination.
@@ -10,14 +11,16 @@ use crate::append::too_large;
 use crate::contribution::Contribution;
 use crate::derived::spans::{MarkedPayload, SpanRequest};
 use crate::incoming::{Refusal, RefusalReason, unavailable};
-use crate::{AppendResult, Intake, Relayed, SignalLog, history, recipient};
+use crate::process::Stages;
+use crate::{AppendResult, Intake, Relayed, SignalLog, frame_codec, hiding, history, recipient};
+use bytes::Bytes;
 use model::record_limit::TOO_MANY_RECORDS;
 use model::signal::Signal;
 use std::borrow::Cow;
 use std::sync::atomic::Ordering;
 use telemetry::now_ns;
 use telemetry::source::Source;
-use wal::{Appended, DestinationId, FrameOrigin, Log, NewFrame, Refused};
+use wal::{Appended, DestinationId, FrameOrigin, NewFrame, Refused};
 
 impl Intake {
     /// Appends a sender's next frame, and returns `false` for a duplicate. After an error the sender still has it.
@@ -29,6 +32,29 @@ impl Intake {
             return Err(too_large(TOO_MANY_RECORDS.to_owned()));
         }
 
+        // A member has accepted its backlog for certain routes, so that is hidden only when it leaves.
+        if source != Source::Edge {
+            return self.append_from_gateway(signal_log, source, frame, &[]);
+        }
+        let stages = self.stages.load();
+        let passed = stages.hiding.marks.of(signal);
+        let Some(raw) = hidden_payload(&stages, signal, frame)? else {
+            return self.append_from_gateway(signal_log, source, frame, passed);
+        };
+        let raw_len = raw.len() as u32;
+        let (codec, payload) = frame_codec::recompress(frame.codec, raw);
+        self.append_from_gateway(signal_log, source, &Relayed { codec, raw_len, payload: &payload, ..*frame }, passed)
+    }
+
+    /// `passed` are the fingerprints that the frame is known to have passed.
+    fn append_from_gateway(
+        &self,
+        signal_log: &SignalLog,
+        source: Source,
+        frame: &Relayed<'_>,
+        passed: &[u32],
+    ) -> Result<bool, Refusal> {
+        let signal = signal_log.signal;
         // A backlog that is handed over is what `intake: false` lets a destination finish.
         let draining = if source == Source::HandOver { Default::default() } else { signal_log.draining.load_full() };
         let done = done_set(&draining, frame.done);
@@ -56,7 +82,7 @@ impl Intake {
 
         let has_frame = true;
         let appended = self.derived.contribute(Contribution::default(), spans, has_frame, |companion| {
-            self.append_relayed(signal_log, new, companion, is_copy)
+            self.append_relayed(signal_log, is_copy, || self.store.append_passed(signal_log, new, companion, passed))
         });
 
         match appended? {
@@ -93,21 +119,18 @@ impl Intake {
         }
     }
 
-    /// `companion` is a second frame for the same commit, with what the spans add to derived metrics.
     fn append_relayed(
         &self,
         signal_log: &SignalLog,
-        frame: NewFrame<'_>,
-        companion: Option<&[u8]>,
         is_copy: bool,
+        append: impl FnOnce() -> Result<Appended, Refused>,
     ) -> Result<AppendResult, Refusal> {
-        let log = &signal_log.log;
         let appended = if is_copy {
             // The position of a released copy must be noted first, so that later releases find it.
-            let noted = self.releases.notes.note_before_append(log, || append(log, frame, companion));
+            let noted = self.releases.notes.note_before_append(&signal_log.log, append);
             noted.map_err(|error| unavailable(RefusalReason::DiskFailed, error.to_string()))?
         } else {
-            append(log, frame, companion)
+            append()
         };
         match appended {
             Ok(appended) => Ok(AppendResult::of(signal_log, appended)),
@@ -116,11 +139,18 @@ impl Intake {
     }
 }
 
-fn append(log: &Log, frame: NewFrame<'_>, companion: Option<&[u8]>) -> Result<Appended, Refused> {
-    match companion {
-        Some(companion) => log.append_with(frame, companion),
-        None => log.append(frame),
+/// Returns the uncompressed payload of an edge's frame after the stages that it lacks, unless they change nothing.
+fn hidden_payload(stages: &Stages, signal: Signal, frame: &Relayed<'_>) -> Result<Option<Bytes>, Refusal> {
+    if stages.hiding.marks.of(signal).is_empty() {
+        return Ok(None);
     }
+    let Ok(decoded) = frame.decode() else { return Ok(None) };
+    let mut passed = decoded.intake_meta.hidden.clone().unwrap_or_default();
+    passed.retain(|fingerprint| !stages.hiding.of_edge_name.contains(fingerprint));
+
+    // The edge quarantines a frame that is refused in this way.
+    let edited = hiding::edited(stages, signal, &passed, &decoded).map_err(|error| too_large(error.to_string()))?;
+    Ok(edited.map(|edited| edited.encode()))
 }
 
 /// Joins the destinations that get no new frames here with those to which the sender has delivered the frame.

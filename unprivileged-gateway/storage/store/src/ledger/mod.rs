@@ -310,6 +310,16 @@ impl Ledger {
         self.announce_rejections(&self.health(), telemetry::now());
     }
 
+    /// Forgets what the status quotes of rejected records. Their numbers and reasons stay.
+    pub(crate) fn forget_rejected_texts(&self) {
+        let health = &mut *self.health.lock();
+        for known in health.rejections.values_mut() {
+            health.last_error.take_if(|error| error.text == known.text);
+            known.text.clear();
+            known.from.clear();
+        }
+    }
+
     /// Sets the records that the destination currently fails on.
     pub fn suspects(&self, suspects: Option<Suspects>) {
         if suspects.is_none() {

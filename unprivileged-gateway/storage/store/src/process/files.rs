@@ -237,7 +237,6 @@ impl FileContext<'_> {
         is_file: bool,
     ) -> FileRules<'r> {
         let parser = self.parser.as_deref().filter(|_| is_file);
-        frame.lacks_parsed_fields |= parser.is_some_and(Parser::reads_fields);
         frame.has_unknown_pod |= self.is_pod_gone;
         pipeline.for_file(FileSource { frame, has_fields: true, known: &self.known, parser, ..FileSource::default() })
     }

@@ -1,4 +1,5 @@
-//! Applies `parse` and `process` to everything that this gateway receives, except frames of other gateways.
+//! Applies `parse` and `process` to everything that this gateway receives. The frames of edges pass only the stages
+//! that hide something, through [`crate::hiding`].
 //!
 //! [`Stages::apply`] processes a request when it is appended. The records of files are assembled first, so their source
 //! gets its rules from [`files`] and appends the result.
@@ -8,6 +9,7 @@
 
 mod error;
 pub mod files;
+mod hash_key;
 mod hiding_stages;
 mod pod_needs;
 mod reapply;
@@ -32,8 +34,6 @@ use process::{Action, CompileOptions, Exceeded, Hasher, LABEL_VALUES_MAX, Stage,
 use process::{MetricSettings, Overflow, SumSettings};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::io::Read;
-use std::path::Path;
 use std::sync::Arc;
 use telemetry::Telemetry;
 use telemetry::rules::RuleCounts;
@@ -44,8 +44,6 @@ use wal::PAYLOAD_BYTES_MAX;
 pub(crate) const GROWTH_BYTES_MAX: usize = 48 << 20;
 /// The space reserved for the envelope.
 const ENVELOPE_BYTES: usize = 4 << 20;
-/// Only this many bytes of a key file are read.
-const KEY_BYTES_MAX: u64 = 4096;
 
 /// The compiled `process` section, and the parsers of the sources of logs. The default has no rules.
 #[derive(Default)]
@@ -80,17 +78,27 @@ pub(crate) struct EntryStages {
 impl Stages {
     /// Fails if a key file cannot be read.
     pub fn new(config: &Config, pods: &PodIndex) -> Result<Arc<Stages>, StagesError> {
-        Stages::with_options(config, pods, CompileOptions::default())
+        Stages::with_options(config, pods, hash_key::configured(config)?, CompileOptions::default())
+    }
+
+    /// Returns the stages of a preview, which must not make the gateway read a file. Their hashes have a random key.
+    pub fn previewed(config: &Config, options: CompileOptions<'_>) -> Result<Arc<Stages>, StagesError> {
+        Stages::with_options(config, &PodIndex::default(), hash_key::random(config), options)
     }
 
     /// Returns stages whose tallies list the result of each statement. See [`CompileOptions`] for the flag.
     pub fn traced(config: &Config, pods: &PodIndex, has_placeholder_times: bool) -> Result<Arc<Stages>, StagesError> {
         let options = CompileOptions { is_traced: true, has_placeholder_times, ..CompileOptions::default() };
-        Stages::with_options(config, pods, options)
+        Stages::with_options(config, pods, hash_key::configured(config)?, options)
     }
 
-    fn with_options(config: &Config, pods: &PodIndex, options: CompileOptions<'_>) -> Result<Arc<Stages>, StagesError> {
-        let hashers = hashers(config)?;
+    /// `hashers` has one item for each stage.
+    fn with_options(
+        config: &Config,
+        pods: &PodIndex,
+        hashers: Vec<Hasher>,
+        options: CompileOptions<'_>,
+    ) -> Result<Arc<Stages>, StagesError> {
         let stages = configured_stages(config, &hashers);
         let hiding = HidingStages::new(config, hashers);
         let logs = config.logs.clone().unwrap_or_default();
@@ -188,14 +196,6 @@ impl Stages {
     }
 }
 
-/// Returns the hasher of each stage. Fails if a key file cannot be read.
-fn hashers(config: &Config) -> Result<Vec<Hasher>, StagesError> {
-    let of_stage = |stage: &config::Stage| {
-        hasher(stage.key_file().as_deref()).map_err(|error| StagesError::KeyFile { stage: stage.name.clone(), error })
-    };
-    config.process.iter().map(of_stage).collect()
-}
-
 fn configured_stages(config: &Config, hashers: &[Hasher]) -> Vec<Stage> {
     let mut stages: Vec<Stage> = Vec::new();
     for (stage, hasher) in config.process.iter().zip(hashers) {
@@ -212,15 +212,19 @@ fn configured_stages(config: &Config, hashers: &[Hasher]) -> Vec<Stage> {
     stages
 }
 
-/// Returns only the first error, because validation of the configuration has already reported all of them, with line
-/// numbers and fixes.
 fn compile_pipeline(
     stages: &[Stage],
     logs: &config::Logs,
     options: CompileOptions<'_>,
 ) -> Result<StagePipeline, StagesError> {
+    Ok(compile_stages(stages, options)?.with_label_values(logs.max_label_values.unwrap_or(LABEL_VALUES_MAX)))
+}
+
+/// Returns only the first error, because validation of the configuration has already reported all of them, with line
+/// numbers and fixes.
+fn compile_stages(stages: &[Stage], options: CompileOptions<'_>) -> Result<StagePipeline, StagesError> {
     match StagePipeline::with_options(stages, options) {
-        Ok(pipeline) => Ok(pipeline.with_label_values(logs.max_label_values.unwrap_or(LABEL_VALUES_MAX))),
+        Ok(pipeline) => Ok(pipeline),
         Err(errors) => {
             let first = errors.into_iter().next().expect("a pipeline is refused only with an error");
             Err(StagesError::Stage {
@@ -367,27 +371,6 @@ fn with_body(incoming: &IncomingFrame, body: Vec<Bytes>, items: u32) -> Incoming
 fn edit_refusal(error: EditError) -> Refusal {
     let message = format!("cannot apply `process` to this request: {error}; send smaller requests");
     Refusal { class: RefusalClass::Invalid, reason: RefusalReason::TooLarge, message, retry_after: None }
-}
-
-/// Returns SHA-256, or an HMAC if there is a key file. A key prevents finding a short secret by brute force.
-fn hasher(key_file: Option<&Path>) -> std::io::Result<Hasher> {
-    let to_u64 = |digest: &[u8]| digest.first_chunk().map_or(0, |first| u64::from_be_bytes(*first));
-    let Some(path) = key_file else {
-        return Ok(Hasher(Arc::new(move |text| to_u64(ring::digest::digest(&ring::digest::SHA256, text).as_ref()))));
-    };
-
-    let key = config::slow_file::access(path, |path| {
-        let mut key = Vec::new();
-        std::fs::File::open(path)?.take(KEY_BYTES_MAX).read_to_end(&mut key)?;
-        Ok(key)
-    });
-    let key = key.map_err(|e| std::io::Error::new(e.kind(), format!("{}: {e}", path.display())))?;
-    if key.is_empty() {
-        return Err(std::io::Error::other(format!("{} is empty; write 32 random bytes into it", path.display())));
-    }
-
-    let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, &key);
-    Ok(Hasher(Arc::new(move |text| to_u64(ring::hmac::sign(&key, text).as_ref()))))
 }
 
 #[cfg(test)]

@@ -93,12 +93,11 @@ pub fn records(config: &Config, sample: &Sample<'_>, now: u64) -> Result<SampleR
         logs.remove_source_parsers();
         logs.parse = Some(Parse::read(text).map_err(|why| SampleError::Settings { why })?);
     }
-    for stage in &mut config.process {
-        stage.forget_key_file();
-    }
 
     let wrapped = if file.root == PODS { as_container_log(sample.text, now) } else { None };
-    let stages = Stages::traced(&config, &Default::default(), wrapped.is_some())?;
+    let options =
+        process::CompileOptions { is_traced: true, has_placeholder_times: wrapped.is_some(), ..Default::default() };
+    let stages = Stages::previewed(&config, options)?;
     let text = wrapped.unwrap_or_else(|| sample.text.to_vec());
     let (source, mut traced) = stages.trace(&LogFileInfo::new(&file, &[]), &text, now);
 

@@ -5,6 +5,7 @@ use config::{FakeEnvironment, Request, load};
 use model::attributes::put;
 use model::envelope::{FileRef, IntakeMetadata};
 use model::wire::put_bytes;
+use std::path::Path;
 use wal::{FrameOrigin, Stream};
 
 const STAGES: &str = "process:
@@ -26,7 +27,7 @@ fn store(dir: &Path, stages: &str, pods: &PodIndex) -> (Storage, Telemetry) {
     let config = config(dir, stages);
     let telemetry = Telemetry::new();
     let storage = Storage::open(&config, telemetry.clone()).expect("failed to open the store");
-    storage.intake.set_stages(Stages::new(&config, pods).expect("failed to compile the stages"));
+    storage.set_stages(Stages::new(&config, pods).expect("failed to compile the stages"));
     (storage, telemetry)
 }
 
@@ -125,9 +126,15 @@ fn the_hash_depends_on_the_key_and_a_missing_key_is_an_error() {
     let two = dir.path().join("two");
     std::fs::write(&one, "first").expect("failed to write the key");
     std::fs::write(&two, "second").expect("failed to write the key");
-    let hash = |key: Option<&Path>| (hasher(key).expect("failed to read the key").0)(b"1234");
-    assert_eq!(hash(Some(&one)), hash(Some(&one)));
-    assert!(hash(Some(&one)) != hash(Some(&two)) && hash(Some(&one)) != hash(None));
+    let hash = |own: Option<&Path>, of_cluster: &Path| {
+        let own = own.map(|key| format!(", key_file: {}", key.display())).unwrap_or_default();
+        let stage = format!("process: [ {{ name: x, signal: logs, redact: {{ line: a, with: hash{own} }} }} ]");
+        let config = config(dir.path(), &format!("{stage}\ncluster: {{ key_file: {} }}", of_cluster.display()));
+        hash_key::configured(&config).expect("failed to read the key")[0].0(b"1234")
+    };
+    assert_eq!(hash(Some(&one), &one), hash(Some(&one), &two));
+    let all = [hash(Some(&one), &one), hash(Some(&two), &one), hash(None, &one), hash(None, &two)];
+    assert_eq!(std::collections::BTreeSet::from(all).len(), all.len());
     let key = dir.path().join("absent").display().to_string();
     let stage =
         format!("process: [ {{ name: x, signal: logs, redact: {{ line: a, with: hash, key_file: {key} }} }} ]\n");

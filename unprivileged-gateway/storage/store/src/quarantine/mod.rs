@@ -96,6 +96,11 @@ impl QuarantineItem {
         &self.header.text
     }
 
+    /// Returns the first frame that has any of its records.
+    pub fn seq(&self) -> u64 {
+        self.header.seq
+    }
+
     /// Returns the labels of the item's source, if known.
     pub fn labels(&self) -> &str {
         &self.header.labels
@@ -119,6 +124,11 @@ impl QuarantineItem {
     pub fn with_tenant(mut self, tenant: &str) -> QuarantineItem {
         tenant.clone_into(&mut self.header.tenant);
         self
+    }
+
+    /// Makes a replay send it to its tenant, without routing it again.
+    pub fn keep_tenant(&mut self) {
+        self.header.keeps_tenant = true;
     }
 
     pub fn with_payload(mut self, payload: Bytes, items: u64) -> QuarantineItem {
@@ -256,7 +266,7 @@ impl QuarantineLog {
     fn append_item(&self, item: &QuarantineItem) -> Result<u64, Refusal> {
         let signal = Signal::ALL.into_iter().find(|signal| signal.name() == item.header.signal);
         let hidden = signal.map(|signal| self.0.hidden.lock().of(signal).to_vec());
-        let header = Header { node: self.0.node.clone(), hidden, ..item.header.clone() };
+        let header = Header { node: self.0.node.clone(), hidden, covers_edges: true, ..item.header.clone() };
         let items = u32::try_from(item.items).unwrap_or(u32::MAX);
         let head = head(&header).map_err(encoding_failed)?;
         self.append(frame(&[&head, &item.payload], items, item.header.at))

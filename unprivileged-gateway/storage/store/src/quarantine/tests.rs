@@ -8,6 +8,10 @@ use otlp_types::logs::{LogsData, ResourceLogs, ScopeLogs};
 use prost::Message;
 use render::log_json;
 
+fn unchanged(frame: &wal::Frame) -> std::io::Result<wal::Frame> {
+    Ok(frame.clone())
+}
+
 struct Fixture {
     _dir: tempfile::TempDir,
     storage: Storage,
@@ -39,7 +43,7 @@ impl Fixture {
     /// Returns the listed ids, newest first, and the total number of items.
     fn list(&self, limit: usize, before: Option<u64>) -> (Vec<u64>, u64) {
         let mut summary = self.storage.store.quarantine().summary();
-        let list = log_json::quarantine_list(&self.view(), &mut summary, limit, before).unwrap();
+        let list = log_json::quarantine_list(&self.view(), &mut summary, limit, before, &unchanged).unwrap();
         (list.items.iter().map(|item| item.id).collect(), list.total)
     }
 }
@@ -87,9 +91,9 @@ async fn listing_a_few_of_many_items_reads_little() {
         quarantine.count();
         let view = fixture.view();
         let mut summary = quarantine.summary();
-        let list = log_json::quarantine_list(&view, &mut summary, 100, None).unwrap();
+        let list = log_json::quarantine_list(&view, &mut summary, 100, None, &unchanged).unwrap();
         assert_eq!((list.total, list.items[0].id, list.bytes), (total, total, 300 * total));
-        assert!(log_json::quarantine_show(&view, &mut summary, total / 2).unwrap().is_some());
+        assert!(log_json::quarantine_show(&view, &mut summary, total / 2, &unchanged).unwrap().is_some());
         read.push(view.bytes_read());
     }
     // The WAL has an index entry per MiB.
@@ -112,7 +116,7 @@ async fn totals_and_pages_exclude_resolved_and_released_items() {
     assert_eq!(fixture.list(2, Some(1_503)), (vec![1_502, 1_501], 1_490));
     quarantine.store(&piece(7, 10)).await.expect("failed to append to the quarantine");
     assert_eq!(fixture.list(1, None), (vec![3_002], 1_491), "frame 3,001 is the marker");
-    let reread = log_json::quarantine_list(&fixture.view(), &mut Summary::default(), 1, None).unwrap();
+    let reread = log_json::quarantine_list(&fixture.view(), &mut Summary::default(), 1, None, &unchanged).unwrap();
     assert_eq!((reread.total, reread.records), (1_491, 1_491));
     quarantine.release_up_to(3_003, 3_001);
     assert_eq!(fixture.list(2, None), (vec![], 0));
@@ -206,10 +210,14 @@ async fn a_small_item_with_very_many_records_is_shown_as_base64() {
         let item = QuarantineItem::new(&DestinationId::new("otlp", "a"), Signal::Logs, 1, "refused", "no", "otlp");
         storage.store.quarantine().store(&item.with_payload(request.encode_to_vec().into(), 1)).await.unwrap();
         let view = LogView::live(storage.store.quarantine().log()).unwrap();
-        let shown =
-            log_json::quarantine_show(&view, &mut Summary::default(), frames(&view, 0).last().unwrap().unwrap().seq)
-                .unwrap()
-                .unwrap();
+        let shown = log_json::quarantine_show(
+            &view,
+            &mut Summary::default(),
+            frames(&view, 0).last().unwrap().unwrap().seq,
+            &unchanged,
+        )
+        .unwrap()
+        .unwrap();
         assert_eq!(shown.payload["encoding"], encoding);
     }
     storage.close();

@@ -79,6 +79,15 @@ impl<'a> Chunk<'a> {
         Chunk::read(frame).ok()
     }
 
+    /// Empties its mark if it may close lines of earlier frames, which may have passed fewer stages. The metadata of
+    /// those lines is made from its own.
+    pub(crate) fn before_lines_of(mut self, assembler: &LineAssembler) -> Chunk<'a> {
+        if assembler.first_needed_frame().is_some() {
+            self.decoded.intake_meta.hidden = Some(Vec::new());
+        }
+        self
+    }
+
     /// Returns the payload if it is an OTLP request.
     pub fn otlp(&self) -> Option<&Bytes> {
         (self.decoded.kind == FrameKind::OtlpLogs).then_some(&self.decoded.raw)

@@ -206,6 +206,7 @@ impl Router {
         // routed as released too.
         let assembler = if recipient::is_released(frame) { &mut assembler.new_empty() } else { assembler };
 
+        let chunk = chunk.before_lines_of(assembler);
         let lines = LineCollector { router: self, frame, chunk: &chunk, recipients, split, file: None };
         match self.handling_of(&chunk) {
             LogHandling::ByLine => lines.route_all(assembler),

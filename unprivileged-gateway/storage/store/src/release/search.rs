@@ -218,7 +218,7 @@ impl RecordFinder<'_> {
         keep: Keep<'_>,
     ) -> Option<Vec<Extract>> {
         let payload = frame_codec::payload(frame.codec, frame.raw_len, &frame.payload).ok()?;
-        let chunk = Chunk::read_payload(frame, &payload).ok()?;
+        let chunk = Chunk::read_payload(frame, &payload).ok()?.before_lines_of(assembler);
         let kind = chunk.decoded.kind;
         let intake_meta = &chunk.decoded.intake_meta;
         let may_match = self.may_match(&payload, &chunk.decoded);

@@ -33,7 +33,7 @@ pub(super) fn open_marked(frame: &Frame) -> Option<(ClockMark, DecodedFrame)> {
     Some((decoded.intake_meta.clock.take()?, decoded))
 }
 
-pub(super) fn corrected(frame: Frame, mut decoded: DecodedFrame, mark: ClockMark, true_offset: Option<i64>) -> Frame {
+pub(super) fn corrected(frame: &Frame, mut decoded: DecodedFrame, mark: ClockMark, true_offset: Option<i64>) -> Frame {
     // The offsets of two processes differ slightly although the clock has not stepped.
     let step_since = |offset: i64| {
         let step = offset.saturating_sub(true_offset.unwrap_or(offset));
@@ -55,11 +55,7 @@ pub(super) fn corrected(frame: Frame, mut decoded: DecodedFrame, mark: ClockMark
     };
     decoded.intake_meta.received_at = true_receipt;
     decoded.raw = raw.map_or(decoded.raw, Into::into);
-
-    let raw = decoded.encode();
-    let raw_len = raw.len() as u32;
-    let (codec, payload) = frame_codec::recompress(frame.codec, raw);
-    Frame { codec, raw_len, payload, original: None, location: None, ..frame }
+    frame_codec::with_content(frame, &decoded)
 }
 
 /// A line that has waited for further ones may be from before the step that preceded its frame. So each gets the one of

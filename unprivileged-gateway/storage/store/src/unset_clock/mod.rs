@@ -18,7 +18,7 @@ use std::time::Duration;
 use telemetry::Telemetry;
 use telemetry::problems::{Finding, Kind, Raised};
 use telemetry::steady_clock::STEP_NS_MIN;
-use wal::{Frame, ReadBatch, Reader};
+use wal::Frame;
 
 /// After a step, the kernel is given this long to call the clock synchronised, in case another step follows.
 const SET_AFTER_STEP: Duration = Duration::from_secs(30);
@@ -180,33 +180,26 @@ impl UnsetClock {
         self.is_waiting.load(Relaxed)
     }
 
-    /// Corrects the frames that `reader` has just returned. If one has to wait, the batch ends before it, the reader
-    /// returns to it, and so does this function with true.
-    pub(crate) fn correct_or_stop(&self, batch: &mut ReadBatch, reader: &mut Reader) -> bool {
-        if !self.has_boots {
-            return false;
+    /// Returns the number of this boot while its clock is not set.
+    pub(crate) fn unset_boot(&self) -> Option<u64> {
+        if !self.is_marking.load(Relaxed) {
+            return None;
         }
-        let waiting_boot = self.state.lock().current.as_ref().filter(|_| self.is_waiting()).map(|boot| boot.number);
-        for frame in std::mem::take(&mut batch.frames) {
-            let marked = correct::open_marked(&frame);
-            if marked.as_ref().is_some_and(|(mark, _)| Some(mark.boot) == waiting_boot) {
-                reader.return_to(&frame);
-                return true;
-            }
-            batch.frames.push(match marked {
-                Some((mark, decoded)) => correct::corrected(frame, decoded, mark, self.true_offset(mark)),
-                None => frame,
-            });
-        }
-        false
+        self.state.lock().current.as_ref().filter(|boot| boot.set_at.is_none()).map(|boot| boot.number)
     }
 
-    /// Returns a frame with what is known of its true times, and without its mark.
-    pub fn corrected(&self, frame: Frame) -> Frame {
-        match self.has_boots.then(|| correct::open_marked(&frame)).flatten() {
-            Some((mark, decoded)) => correct::corrected(frame, decoded, mark, self.true_offset(mark)),
-            None => frame,
+    /// Whether a frame must not be delivered yet, because its true times are not known.
+    pub(crate) fn delays(&self, frame: &Frame) -> bool {
+        self.is_waiting() && correct::open_marked(frame).is_some_and(|(mark, _)| Some(mark.boot) == self.unset_boot())
+    }
+
+    /// Returns a frame with what is known of its true times and without its mark, or `None` if it has no mark.
+    pub(crate) fn corrected(&self, frame: &Frame) -> Option<Frame> {
+        if !self.has_boots {
+            return None;
         }
+        let (mark, decoded) = correct::open_marked(frame)?;
+        Some(correct::corrected(frame, decoded, mark, self.true_offset(mark)))
     }
 
     /// Returns `None` for a boot of another machine, or one that is forgotten.

@@ -76,7 +76,7 @@ impl Machine {
 
     /// Checks that the stated time is unchanged, and returns the other one in seconds since the true time of the boot.
     fn delivered_s(&self, frame: &Frame) -> i64 {
-        let decoded = frame_codec::open(&self.clock.corrected(frame.clone())).unwrap();
+        let decoded = frame_codec::open(&self.clock.corrected(frame).unwrap_or(frame.clone())).unwrap();
         assert_eq!(decoded.intake_meta.clock, None);
         let times: Vec<u64> = match decoded.kind {
             FrameKind::LogRecords => stored::records(&decoded.raw).map(|record| record.at).collect(),

@@ -163,7 +163,7 @@ impl World {
     fn configure(&self, storage: &Storage) {
         let config = self.config();
         storage.reconfigure(&config);
-        storage.intake.set_stages(Stages::new(&config, &Default::default()).unwrap());
+        storage.set_stages(Stages::new(&config, &Default::default()).unwrap());
     }
 
     fn join(&mut self) {

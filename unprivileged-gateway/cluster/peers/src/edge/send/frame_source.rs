@@ -7,7 +7,7 @@ use crate::wire::{Cause, HOPS_MAX};
 use logs::chunk::FileLabels;
 use model::signal::Signal;
 use std::sync::Arc;
-use store::backlog::{Backlog, exclusion};
+use store::backlog::{Backlog, Purpose, exclusion};
 use store::reader::router::Router;
 use store::release::{self, Recipient};
 use store::saved_state::READ_RETRY_DELAY;
@@ -28,7 +28,8 @@ pub(super) struct FrameSource {
 
 impl FrameSource {
     pub(super) fn read(&self, reader: &mut Reader) -> Result<ReadBatch, Interruption> {
-        self.backlog.read(reader, READ_BYTES).ok_or(Interruption::Pause(READ_RETRY_DELAY))
+        let purpose = if self.router.is_some() { Purpose::Route } else { Purpose::Send };
+        self.backlog.read(reader, READ_BYTES, purpose).ok_or(Interruption::Pause(READ_RETRY_DELAY))
     }
 
     /// If a frame is not for this destination, returns how it is counted and what the core is told.
@@ -55,11 +56,11 @@ impl FrameSource {
     /// the error says how the frame is counted.
     pub(super) fn select(&self, frame: Frame) -> Result<(Frame, u64), Records> {
         let items = u64::from(frame.items);
-        let frame = release::forwarded(frame);
-        let frame = match &self.router {
-            Some(router) => router.wanted(&frame).ok_or(Records::new(Outcome::Unwanted, items))?,
-            None => frame,
-        };
+        let mut frame = release::forwarded(frame);
+        if let Some(router) = &self.router {
+            frame = router.wanted(&frame).ok_or(Records::new(Outcome::Unwanted, items))?;
+            self.backlog.prepare_part(frame.seq, &mut frame);
+        }
 
         let unwanted = items.saturating_sub(frame.items.into());
         Ok((self.with_labels(frame), unwanted))

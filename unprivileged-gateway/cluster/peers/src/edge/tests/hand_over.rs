@@ -61,7 +61,8 @@ impl Gateway {
     fn quarantined(&self) -> Vec<(String, String)> {
         let mut summary = self.storage.store.quarantine().summary();
         let view = self.storage.store.quarantine_view().expect("the quarantine is readable");
-        let list = render::log_json::quarantine_list(&view, &mut summary, 10, None).unwrap();
+        let list =
+            render::log_json::quarantine_list(&view, &mut summary, 10, None, &|frame| Ok(frame.clone())).unwrap();
         list.items.into_iter().map(|item| (item.node, item.text)).collect()
     }
 

@@ -50,7 +50,7 @@ impl Destination for config::Loki {
     }
 
     fn encoders(&self, context: EncoderContext<'_>) -> Result<Encoders, SetupError> {
-        let EncoderContext { settings, store, signal } = context;
+        let EncoderContext { settings, store, signal, .. } = context;
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
 
         Ok(Encoders::Shared(Box::new(PushEncoder {

@@ -101,7 +101,7 @@ impl Frames {
         let mut matcher = Matcher::new(&request, &self.storage);
         let mut visit = |found: Found<'_, '_>, _: &mut Matcher<'_>| visit(found);
 
-        let new_walker = || Walker::new(self.storage.labels.clone());
+        let new_walker = || self.storage.walker();
         walkers.resize_with(self.logs.len(), new_walker);
         let mut readers: Vec<PieceReader<'_>> = self.logs.iter().map(PieceReader::new).collect();
 
@@ -109,17 +109,18 @@ impl Frames {
             let (Some(reader), Some(walker)) = (readers.get_mut(piece.shard), walkers.get_mut(piece.shard)) else {
                 continue;
             };
-            walker.seek(reader.log, piece.start.read_from, piece.start.seq);
+            let log = reader.log;
+            walker.seek(log, piece.start.read_from, piece.start.seq);
             reader.read(piece, |frame| {
                 let number = self.number(piece.shard, frame);
-                walker.walk(frame, &mut Selector::new(&mut matcher, scope, number, &mut visit));
+                walker.walk(log, frame, &mut Selector::new(&mut matcher, scope, number, &mut visit));
             });
         }
         self.unreadable.set(readers.iter().map(|reader| reader.unreadable).sum());
 
         let mut walker = new_walker();
         for frame in &self.unstored {
-            walker.walk(frame, &mut Selector::new(&mut matcher, scope, 0, &mut visit));
+            walker.walk_prepared(frame, &mut Selector::new(&mut matcher, scope, 0, &mut visit));
         }
     }
 }

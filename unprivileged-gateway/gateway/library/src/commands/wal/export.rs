@@ -4,10 +4,11 @@
 //! code is then 1 so that the export is not mistaken for a complete one. A running gateway keeps deleting delivered
 //! records, so its export is not a consistent snapshot.
 
-use super::{Client, CommandError, CommandResult, Failure, SHORT_TIMEOUT, Source, unavailable};
+use super::{Client, CommandError, CommandResult, Failure, SHORT_TIMEOUT, Source, preparation, unavailable};
 use crate::cli::Exit;
 use crate::commands::text::counted;
 use api::{ExportResponse, ExportedFrame, UnreadableRange};
+use config::Config;
 use model::visible::Escaping;
 use render::{frame_json, log_json};
 use std::fs::OpenOptions;
@@ -15,9 +16,9 @@ use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use store::operations::signal_of;
-use store::quarantine::{Markers, quarantine_start};
+use store::quarantine::{Markers, Summary};
 use wal::QUARANTINE;
-use wal::inspect::{Entry, Found, Inspection, LocatedRecord};
+use wal::inspect::Inspection;
 
 /// Exported records may contain sensitive data.
 const OWNER_ONLY: u32 = 0o600;
@@ -26,6 +27,7 @@ type FrameWriter<'a> = &'a mut dyn FnMut(&ExportedFrame, &mut dyn Write) -> io::
 
 pub(super) fn logs(
     source: &Source,
+    config: &Config,
     signal: Option<&str>,
     output: Option<&Path>,
     out: &mut dyn Write,
@@ -36,11 +38,12 @@ pub(super) fn logs(
     let mut wanted: Vec<&str> = names.iter().map(String::as_str).filter(is_wanted).collect();
     wanted.sort_by_cached_key(|log| signal_of(log));
     let mut line = |stored: &ExportedFrame, out: &mut dyn Write| line(out, &frame_json::line(stored));
-    export(source, &wanted, output, &mut line, out, err)
+    export(source, config, &wanted, output, &mut line, out, err)
 }
 
 pub(super) fn quarantine(
     source: &Source,
+    config: &Config,
     output: Option<&Path>,
     out: &mut dyn Write,
     err: &mut dyn Write,
@@ -51,16 +54,16 @@ pub(super) fn quarantine(
         markers.read(stored.seq, &stored.payload);
         Ok(())
     };
-    export(source, &[QUARANTINE], None, &mut read_markers, &mut io::sink(), &mut io::sink())?;
+    export(source, config, &[QUARANTINE], None, &mut read_markers, &mut io::sink(), &mut io::sink())?;
     let mut line = |stored: &ExportedFrame, out: &mut dyn Write| match frame_json::quarantined(stored, usize::MAX) {
-        _ if markers.read(stored.seq, &stored.payload) || markers.is_resolved(frame_json::hash(stored)) => Ok(()),
+        _ if markers.read(stored.seq, &stored.payload) => Ok(()),
         Some(mut item) => {
             item.header = markers.renamed(item.id, item.header);
             line(out, &log_json::with_payload(&item))
         }
         None => line(out, &frame_json::line(stored)),
     };
-    export(source, &[QUARANTINE], output, &mut line, out, err)
+    export(source, config, &[QUARANTINE], output, &mut line, out, err)
 }
 
 fn line(out: &mut dyn Write, value: &impl serde::Serialize) -> io::Result<()> {
@@ -70,6 +73,7 @@ fn line(out: &mut dyn Write, value: &impl serde::Serialize) -> io::Result<()> {
 
 fn export(
     source: &Source,
+    config: &Config,
     wanted: &[&str],
     output: Option<&Path>,
     line: FrameWriter<'_>,
@@ -81,12 +85,12 @@ fn export(
         let failed = |e| Failure(Exit::Failed, format!("cannot write {}: {e}", path.display()));
         let opened = OpenOptions::new().write(true).create(true).truncate(true).mode(OWNER_ONLY).open(path);
         let mut file = Escaping(BufWriter::new(opened.map_err(failed)?));
-        match write_logs(source, wanted, line, &mut file, &mut unreadable, err) {
+        match write_logs(source, config, wanted, line, &mut file, &mut unreadable, err) {
             Err(CommandError::Output(e)) => return Err(failed(e).into()),
             written => written?,
         }
     } else {
-        match write_logs(source, wanted, line, out, &mut unreadable, err) {
+        match write_logs(source, config, wanted, line, out, &mut unreadable, err) {
             // A reader such as `head` has stopped early, but the part that it has read may be incomplete.
             Err(CommandError::Output(e)) if e.kind() == io::ErrorKind::BrokenPipe => {}
             written => written?,
@@ -103,6 +107,7 @@ fn export(
 /// Adds the number of unreadable ranges to `unreadable`, even if it fails afterwards.
 fn write_logs(
     source: &Source,
+    config: &Config,
     wanted: &[&str],
     line: FrameWriter<'_>,
     out: &mut dyn Write,
@@ -111,7 +116,7 @@ fn write_logs(
 ) -> CommandResult<()> {
     for log in wanted {
         match source {
-            Source::Directory(inspection) => walk(inspection, log, line, out, unreadable, err)?,
+            Source::Directory(inspection) => walk(inspection, config, log, line, out, unreadable, err)?,
             Source::Gateway(client) => pages(client, log, line, out, unreadable, err)?,
         }
     }
@@ -120,6 +125,7 @@ fn write_logs(
 
 fn walk(
     inspection: &Inspection,
+    config: &Config,
     log: &str,
     line: FrameWriter<'_>,
     out: &mut dyn Write,
@@ -130,17 +136,17 @@ fn walk(
         return Ok(());
     }
     let view = inspection.log(log).map_err(Failure::storage)?;
-    let from = if log == QUARANTINE { quarantine_start(&view) } else { 0 };
-    for found in view.walk(from) {
+    let mut summary = (log == QUARANTINE).then(Summary::default);
+    if let Some(summary) = &mut summary {
+        summary.update(&view).map_err(Failure::storage)?;
+    }
+    for found in log_json::export(&view, 0, &preparation(config, log)?, summary.as_ref()) {
         match found {
-            Found::Unreadable(range) => {
+            Ok(frame) => line(&frame, out)?,
+            Err(range) => {
                 *unreadable += 1;
-                report_unreadable(&log_json::unreadable(log, &range), err)?;
+                report_unreadable(&range, err)?;
             }
-            Found::Record(LocatedRecord { entry: Entry::Frame(frame), .. }) => {
-                line(&frame_json::exported(log, *frame), out)?
-            }
-            Found::Record(_) => {}
         }
     }
     Ok(())

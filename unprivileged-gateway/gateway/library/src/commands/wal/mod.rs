@@ -20,7 +20,7 @@ use api::{
     QuarantineItemResponse, QuarantineReplayResponse, QuarantineResponse, ReplayResponse, StorageInfo, VerifyResponse,
     WalStatsResponse,
 };
-use config::Loaded;
+use config::{Config, Loaded};
 use model::visible::Escaping;
 use render::log_json;
 use serde::de::DeserializeOwned;
@@ -106,7 +106,9 @@ fn perform(loaded: &Loaded, command: &WalCommand, out: &mut dyn Write, err: &mut
             print(&response, *format, output::verified, out)?;
             if response.body.ok { Exit::Success } else { Exit::Failed }
         }
-        WalCommand::Export { signal, output } => export::logs(&source, signal.as_deref(), output.as_deref(), out, err)?,
+        WalCommand::Export { signal, output } => {
+            export::logs(&source, &loaded.config, signal.as_deref(), output.as_deref(), out, err)?
+        }
         WalCommand::Forget { destination, all_nodes } => {
             let response = forget::forget(source, loaded, destination, *all_nodes)?;
             output::forgotten(&response, out)?;
@@ -131,15 +133,15 @@ fn perform(loaded: &Loaded, command: &WalCommand, out: &mut dyn Write, err: &mut
             replay(&source, destination, *since, *until, signal.as_deref(), out)?
         }
         WalCommand::Quarantine(QuarantineCommand::List { format }) => {
-            print(&source.quarantine(ROWS_MAX)?, *format, output::quarantine, out)?;
+            print(&source.quarantine(&loaded.config, ROWS_MAX)?, *format, output::quarantine, out)?;
             Exit::Success
         }
         WalCommand::Quarantine(QuarantineCommand::Show { id }) => {
-            output::quarantine_item(&source.quarantine_item(*id)?, out)?;
+            output::quarantine_item(&source.quarantine_item(&loaded.config, *id)?, out)?;
             Exit::Success
         }
         WalCommand::Quarantine(QuarantineCommand::Export { output }) => {
-            export::quarantine(&source, output.as_deref(), out, err)?
+            export::quarantine(&source, &loaded.config, output.as_deref(), out, err)?
         }
         WalCommand::Quarantine(QuarantineCommand::Replay { destination, id }) => {
             replay_quarantine(&source, &selection(destination.as_deref(), *id), out)?
@@ -289,13 +291,14 @@ impl Source {
         Ok(WithJson::new(VerifyResponse { ok, storage: storage_info(inspection), logs }))
     }
 
-    fn quarantine(&self, limit: usize) -> Result<WithJson<QuarantineResponse>, Failure> {
+    fn quarantine(&self, config: &Config, limit: usize) -> Result<WithJson<QuarantineResponse>, Failure> {
         match self {
             Source::Gateway(client) => {
                 client.get(&format!("wal/quarantine?limit={limit}"), LONG_TIMEOUT).map_err(unavailable)
             }
             Source::Directory(inspection) => {
-                let list = |view| log_json::quarantine_list(&view, &mut Summary::default(), limit, None);
+                let prepare = preparation(config, QUARANTINE)?;
+                let list = |view| log_json::quarantine_list(&view, &mut Summary::default(), limit, None, &prepare);
                 let listed = quarantine_of(inspection)?.map(list).transpose().map_err(Failure::storage)?;
                 Ok(WithJson::new(listed.unwrap_or_default()))
             }
@@ -316,7 +319,7 @@ impl Source {
         })
     }
 
-    fn quarantine_item(&self, id: u64) -> Result<QuarantineItemResponse, Failure> {
+    fn quarantine_item(&self, config: &Config, id: u64) -> Result<QuarantineItemResponse, Failure> {
         let missing = || Failure(Exit::Failed, format!("no quarantined item has the ID {id}"));
         match self {
             Source::Gateway(client) => client.get(&format!("wal/quarantine/{id}"), LONG_TIMEOUT).map_err(|e| match e {
@@ -325,11 +328,18 @@ impl Source {
             }),
             Source::Directory(inspection) => {
                 let view = quarantine_of(inspection)?.ok_or_else(missing)?;
-                let item = log_json::quarantine_show(&view, &mut Summary::default(), id).map_err(Failure::storage)?;
-                item.ok_or_else(missing)
+                let item =
+                    log_json::quarantine_show(&view, &mut Summary::default(), id, &preparation(config, QUARANTINE)?);
+                item.map_err(Failure::storage)?.ok_or_else(missing)
             }
         }
     }
+}
+
+/// Returns what prepares the frames of a stopped gateway's WAL, with the stages of `config`.
+fn preparation(config: &Config, log: &str) -> Result<impl Fn(&wal::Frame) -> io::Result<wal::Frame>, Failure> {
+    let outlet = store::Outlet::of_stopped(config).map_err(|error| Failure(Exit::Failed, error.to_string()))?;
+    Ok(move |frame: &wal::Frame| outlet.prepare_for_export(log, frame))
 }
 
 fn unavailable(e: ClientError) -> Failure {

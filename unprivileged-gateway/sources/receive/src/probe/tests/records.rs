@@ -23,7 +23,7 @@ impl Gateway {
             .expect("the rules are written");
         let request = Request { files: vec![file], ..Request::default() };
         let loaded = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}"));
-        self.storage.intake.set_stages(Stages::new(&loaded.config, &self.pods).expect("the rules are valid"));
+        self.storage.set_stages(Stages::new(&loaded.config, &self.pods).expect("the rules are valid"));
     }
 
     /// Returns the text of each record as a destination reads it.
@@ -320,16 +320,18 @@ fn a_record_times_out_once_the_probe_has_found_no_further_line() {
 
 #[test]
 fn without_rules_the_probe_keeps_the_first_piece_of_a_line_until_the_line_is_whole() {
-    let (_fixture, mut probe, gateway) = setup();
-    let mut connection = probe.greet(1);
-    connection.open_log(1, 7, 0);
-    let start = cri(&["hello"]) + &cri(&["begin-"]).replace(" F ", " P ");
-    connection.emit(1, &Message::LogBytes(LogBytes { file: 1, offset: 0, has_more: true }), start.as_bytes());
-    assert_eq!(connection.next_ack(), Ack::keep(1, len(&["hello"])));
+    for path in [format!("shop_cart_{UID}/web/0.log"), "no_kubelet_name/web/0.log".to_owned()] {
+        let (_fixture, mut probe, gateway) = setup();
+        let mut connection = probe.greet(1);
+        connection.emit(0, &Message::Opened(Opened { path: path.into_bytes(), ..opened(1, 7, 0) }), b"");
+        let start = cri(&["hello"]) + &cri(&["begin-"]).replace(" F ", " P ");
+        connection.emit(1, &Message::LogBytes(LogBytes { file: 1, offset: 0, has_more: true }), start.as_bytes());
+        assert_eq!(connection.next_ack(), Ack::keep(1, len(&["hello"])));
 
-    connection.bytes(2, 1, start.len() as u64, &cri(&["end"]));
-    eventually("the whole line", TIMEOUT, || gateway.records() == ["hello", "begin-end"]);
-    gateway.end();
+        connection.bytes(2, 1, start.len() as u64, &cri(&["end"]));
+        eventually("the whole line", TIMEOUT, || gateway.records() == ["hello", "begin-end"]);
+        gateway.end();
+    }
 }
 
 #[test]

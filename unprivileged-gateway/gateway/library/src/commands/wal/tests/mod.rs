@@ -265,7 +265,7 @@ async fn pages_of_an_export_join_without_gap_or_repeat() {
     let mut seqs = Vec::new();
     let mut pages = 0;
     loop {
-        let page = log_json::export_page(&view, from, 300);
+        let page = log_json::export_page(log_json::export(&view, from, &|frame| Ok(frame.clone()), None), 300);
         seqs.extend(page.frames.iter().map(|frame| frame.seq));
         pages += 1;
         let Some(next) = page.next else { break };
@@ -439,7 +439,7 @@ async fn serving(fixture: &mut TestGateway, http: &str, send: &str) -> (Storage,
         node: NodeInfo::default(),
         reloads: ReloadHandle::new(Default::default()).0,
         http: config.http.clone(),
-        token: admin::token(&config.storage.path).unwrap(),
+        token: Arc::new(admin::GeneratedToken::open(&config.storage.path).unwrap()),
         leave: Default::default(),
     });
     let (open, closing) = oneshot::channel::<()>();

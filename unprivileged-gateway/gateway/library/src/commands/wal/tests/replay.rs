@@ -209,7 +209,8 @@ async fn retained_records_are_replayed_from_the_given_time() {
     });
     let config = fixture.loaded(&send).config;
     let span = TimeRange { from: middle, to: u64::MAX };
-    let row = retained::replay(&storage.store, &config, &DestinationId::new("loki", "logs"), Signal::Logs, span).await;
+    let row =
+        retained::replay(&storage.store, &config, None, &DestinationId::new("loki", "logs"), Signal::Logs, span).await;
     let row = row.map_err(|e| e.to_string());
     assert_eq!((row.map(|row| row.sent), arrived(&sink)), (Ok(20), 60));
     sink.fault(Fault { status: Some(400), ..Fault::default() });
