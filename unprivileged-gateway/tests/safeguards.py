@@ -143,11 +143,21 @@ def stage_gives(stage: Json, case: Json, directory: Path) -> None:
 
 def stage_that_skips_edges(directory: Path) -> None:
     receive = {"otlp": {}, "edge": {"listen": free_address(), "join": {}}}
-    for more, count in (({}, 1), ({"where": {"source": ".*"}}, 0)):
-        stage = {"name": "a", "signal": "logs", "redact": {"pin": ".*"}, **more}
+    transform = {"transform": ['delete_key(attributes, "pin")']}
+    for keys, count in ((transform, 1), (transform | {"where": {"source": ".*"}}, 0), ({"delete": ["pin"]}, 0)):
+        stage = {"name": "a", "signal": "logs", **keys}
         gateway = Gateway(PROGRAM, directory, local_view={}, receive=receive, process=[stage])
+        said = gateway.command("check", "--offline")
+        expect(said.returncode == 0 and said.stderr.count("warning:") == count, said.stderr)
+        expect(said.stderr.count("`receive.edge` do not pass") == count, said.stderr)
+
+
+def stage_that_hides_a_route(directory: Path) -> None:
+    send = {"loki": {"a": LOKI | {"tenant": {"from": ["team"], "default": "shared"}}}}
+    for name, count in (("team", 1), ("pin", 0)):
+        gateway = Gateway(PROGRAM, directory, send=send, process=[{"name": "a", "signal": "logs", "delete": [name]}])
         said = gateway.command("check", "--offline").stderr
-        expect(said.count("warning:") == said.count("hides nothing in the records of") == count, said)
+        expect(said.count("by which `send.loki.a` routes") == count, said)
 
 
 def check_names_what_it_has_read(directory: Path) -> None:
@@ -199,6 +209,7 @@ if __name__ == "__main__":
         member_that_missed_a_revocation,
         token_only_on_a_terminal,
         stage_that_skips_edges,
+        stage_that_hides_a_route,
         check_names_what_it_has_read,
         offered_rule_with_other_settings,
     ]

@@ -194,11 +194,7 @@ def cases_of_other_stages() -> dict[str, tuple[list[Json], list[Json], str]]:
     }
     cases = {
         "beside a hash": ([emails], [emails, HASHING], "0123456789abcdef"),
-        "in place of a hash": (
-            [emails],
-            [stage("cards", redact={"line": ["card"]} | HASHED)],
-            "4111111111111111",
-        ),
+        "in place of a hash": ([emails], [stage("cards", redact={"line": ["card"]} | HASHED)], "4111111111111111"),
         "after parse": ([parse], [parse, DELETING], SECRET),
         "after a new set": ([], [stage("set", set={"team": "a"}), of_shop | {"where": {"team": "a"}}], SECRET),
         "with another group": (

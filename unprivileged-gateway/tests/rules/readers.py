@@ -133,10 +133,7 @@ def check_absent_member(bin_dir: Path, directory: Path) -> None:
 
 
 def check_damaged_marks(bin_dir: Path, directory: Path) -> None:
-    with (
-        Outage(bin_dir, directory) as rig,
-        rig.running("off", send=rig.destinations(), scrape=None) as gateway,
-    ):
+    with Outage(bin_dir, directory) as rig, rig.running("off", send=rig.destinations(), scrape=None) as gateway:
         rig.status = 503
         rig.plant("before")
         wait_until_stored(gateway)

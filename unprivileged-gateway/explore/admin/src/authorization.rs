@@ -7,17 +7,18 @@
 //! Invariant: no credential is read from a URL, because proxies log URLs.
 
 use crate::ApiError;
+use crate::connection::Connection;
 use crate::session::{Session, SignedOut};
 use crate::token::GeneratedToken;
 use arc_swap::ArcSwapOption;
 use config::{Auth, Http, Secret, SecretSource};
 use http::request::Parts;
-use http::{Extensions, HeaderMap, Method, StatusCode, header};
+use http::{HeaderMap, Method, StatusCode, header};
 use peers::cluster::{EXCHANGE_PATH, PACKET_PATH};
 use peers::fleet::key::FleetKey;
 use std::fmt::Display;
 use std::hint::black_box;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -33,21 +34,6 @@ const OPEN_ON_LOOPBACK: &str = "/api/v0/web/";
 pub(super) const RELOAD_PATH: &str = "/-/reload";
 /// How long a credential from a file is cached.
 const CREDENTIAL_CACHE_TTL: Duration = Duration::from_secs(1);
-
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Connection {
-    pub(super) local: SocketAddr,
-    pub(super) peer: SocketAddr,
-    pub(super) tls: bool,
-    /// Whether the client presented a valid certificate.
-    pub(super) certified: bool,
-}
-
-impl Connection {
-    pub(super) fn of(request: &Extensions) -> Connection {
-        *request.get().expect("the listener adds it to every request")
-    }
-}
 
 /// What a valid credential allows.
 #[derive(Clone, Copy, Debug)]

@@ -5,7 +5,7 @@
 //! its own port.
 
 use crate::api_error::{ApiError, json};
-use crate::authorization::Connection;
+use crate::connection::Connection;
 use crate::parameters::Query;
 use crate::{App, blocking};
 use ::cluster::{EXCHANGE_BYTES_MAX, PACKET_BYTES_MAX};

@@ -3,7 +3,8 @@
 //! Invariant: a streamed response ends with an error before its next part once its credential is no longer valid.
 
 use crate::api_error::{ApiError, text};
-use crate::authorization::{Connection, Denial, Grant, is_proxied};
+use crate::authorization::{Denial, Grant, is_proxied};
+use crate::connection::Connection;
 use crate::session::{self, Session};
 use crate::{App, is_api, reports, sign_in};
 use axum::body::{Body, HttpBody, to_bytes};
@@ -21,8 +22,8 @@ use tokio::time::timeout;
 
 /// Allows scripts, styles and requests only from this origin, and images also from `data:`. Frames, forms and `<base>`
 /// are forbidden.
-pub(super) const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; \
-     form-action 'none'; base-uri 'none'; frame-ancestors 'none'";
+pub(super) const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
+     img-src 'self' data:; form-action 'none'; base-uri 'none'; frame-ancestors 'none'";
 const SIGN_OUT_PATH: &str = "/sign-out";
 /// A response to a session has this header, because the web UI's scripts cannot see the cookie.
 const SESSION_HEADER: HeaderName = HeaderName::from_static("bulkhead-session");

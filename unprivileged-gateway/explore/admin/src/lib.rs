@@ -18,6 +18,7 @@ mod assets;
 mod authorization;
 mod changes;
 mod cluster;
+mod connection;
 mod count;
 mod events;
 mod evidence;

@@ -1,11 +1,11 @@
 //! `POST /api/v1/fleet/{id}`: receives the reports of other nodes.
 //!
 //! A node with the [`FleetKey`] first upgrades its connection to TLS, which needs no credential. That connection has no
-//! route but this one. A report may then upgrade the connection to one on which this node sends queries, which ends when
-//! the key or token is replaced.
+//! route but this one. A report may then upgrade the connection to one on which this node sends queries, which ends
+//! when the key or token is replaced.
 
 use crate::api_error::ApiError;
-use crate::authorization::Connection;
+use crate::connection::Connection;
 use crate::parameters::Query;
 use crate::{App, serve};
 use api::{NODE_REPORT_INTERVAL, NodeReport};

@@ -3,7 +3,7 @@
 //! Connections beyond [`CONNECTIONS_MAX`] are refused. One that a node has upgraded no longer counts.
 
 use crate::Admin;
-use crate::authorization::Connection;
+use crate::connection::Connection;
 use axum::Router;
 use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};

@@ -6,7 +6,7 @@
 //! Limitation: only this process knows that a session has been signed out. A copy of its cookie stays valid on other
 //! members, and after a restart, until it expires.
 
-use crate::authorization::Connection;
+use crate::connection::Connection;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use config::Secret;

@@ -90,7 +90,8 @@ fn read(path: &Path) -> io::Result<Option<Secret>> {
     let is_complete =
         text.len() >= TOKEN_CHARS_MIN && text.chars().all(|c| c.is_ascii_alphanumeric() || SIGNS.contains(c));
     if !is_complete {
-        tracing::warn!(path = %path.display(), "replacing the token, which needs {TOKEN_CHARS_MIN} letters, digits or {SIGNS}");
+        let path = path.display();
+        tracing::warn!(%path, "replacing the token, which needs {TOKEN_CHARS_MIN} letters, digits or {SIGNS}");
     }
     Ok(is_complete.then(|| Secret::new(text)))
 }

@@ -172,7 +172,7 @@ test('counters that are reset by a restart produce no negative rate', () => {
 
 test('history starts from the current time if the gateway has none', async () => {
   const history = new it.History();
-  globalThis.fetch = async () => ({ ok: true, json: async () => ({ step_s: 1, t0_ms: 0, series: {} }) });
+  globalThis.fetch = async () => Response.json({ step_s: 1, t0_ms: 0, series: {} });
   history.push({ ...status('well'), now_ms: NOW });
   await history.load(300);
   history.push({ ...status('well'), now_ms: NOW + 1000 });

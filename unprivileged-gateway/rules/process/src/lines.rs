@@ -7,7 +7,7 @@
 //! A record inherits the labels of its file. A label of its own overrides the file's, and an empty one hides it.
 
 use crate::effect::Effect;
-use crate::forms::{FrameFields, LineEdit, LineRecord, OwnPart, STREAM};
+use crate::forms::{FrameFields, LOST_FIELDS, LineEdit, LineRecord, OwnPart, STREAM};
 use crate::label_editor::LabelStage;
 use crate::tally::RuleTally;
 use crate::{Pairs, Rule, StagePipeline, StageSignal, Tally};
@@ -322,7 +322,7 @@ impl<'a> FileRules<'a> {
     pub fn apply_to_stored<'r>(&self, record: Record<'r>) -> Record<'r> {
         let mut draft = Draft::received(record, self.source.frame.received_at);
         if let Some(parser) = self.source.parser.filter(|parser| parser.reads_fields()) {
-            draft.matched = crate::kinds::parse::fields_of_stored(parser, &draft.record.text);
+            draft.matched = fields_of_stored(parser, &draft.record.text);
         }
         self.apply_stages(&mut draft, &mut Tally::default());
         draft.record
@@ -540,4 +540,20 @@ impl<'a> LineView<'_, 'a> {
             }
         }
     }
+}
+
+/// Returns the fields that conditions see in a text which has been stored after this parser.
+pub(crate) fn fields_of_stored(parser: &Parser, text: &[u8]) -> Fields<'static> {
+    let mut fields = Fields::default();
+    if parser.settings().line.is_some() {
+        fields.set(LOST_FIELDS, b"true");
+        return fields;
+    }
+
+    let Parsed { labels, metadata, matched, .. } =
+        parser.parse(text, Reference::of_receipt(0), None, &mut History::default());
+    for found in [labels, metadata, matched] {
+        fields.extend(found);
+    }
+    fields
 }

@@ -332,7 +332,8 @@ pub struct Fleet {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<PathText>")]
     pub key_file: Option<PathBuf>,
-    /// A file with the token of their `http.auth`, instead of the key. It allows everything, and is sent with each report.
+    /// A file with the token of their `http.auth`, instead of the key. It allows everything, and is sent with each
+    /// report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<PathText>")]
     pub bearer_file: Option<PathBuf>,

@@ -45,17 +45,16 @@ impl HandedFrames {
         destinations: impl Iterator<Item = &'a DestinationId>,
     ) -> HandedFrames {
         let (signal, stages) = (shard.signal, outlet.hiding.stages());
-        let routed = |(bit, id): (usize, &DestinationId)| {
-            let (_, routing) = stages.hiding.routes.iter().find(|(routed, _)| routed == id)?;
-            let router = Router::new(id, routing, &stages.hiding.files, signal).ok()??;
-            Some(RoutedDestination { id: id.clone(), bit, router })
-        };
-        HandedFrames {
-            outlet: outlet.clone(),
-            signal,
-            log: shard.log.clone(),
-            routes: destinations.enumerate().filter_map(routed).collect(),
+        let mut routes = Vec::new();
+        for (bit, id) in destinations.enumerate() {
+            let Some((_, routing)) = stages.hiding.routes.iter().find(|(routed, _)| routed == id) else { continue };
+            let router = || Router::new(id, routing, &stages.hiding.files, signal).ok().flatten();
+            // A record that is held back gets its tenant only when it is released.
+            for router in router().into_iter().chain(router().and_then(Router::for_releases)) {
+                routes.push(RoutedDestination { id: id.clone(), bit, router });
+            }
         }
+        HandedFrames { outlet: outlet.clone(), signal, log: shard.log.clone(), routes }
     }
 
     /// Bit N of `done` is set if the Nth destination no longer needs the frame. `of_successor` are the fingerprints of

@@ -6,7 +6,7 @@
 mod delete;
 mod drop;
 pub(crate) mod metric;
-pub(crate) mod parse;
+mod parse;
 pub(crate) mod quota;
 pub(crate) mod redact;
 mod relabel;

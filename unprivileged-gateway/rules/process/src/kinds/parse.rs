@@ -6,8 +6,8 @@
 use super::{Effect, StageKind};
 use crate::StageSignal;
 use crate::check::StageValidator;
-use crate::forms::{LOST_FIELDS, RecordView};
-use crate::lines::LineView;
+use crate::forms::RecordView;
+use crate::lines::{LineView, fields_of_stored};
 use crate::otlp::GroupPass;
 use crate::parsed_otlp::with_parsed;
 use crate::series::SeriesView;
@@ -138,22 +138,6 @@ impl Parse {
             parsed.labels.set(b"level", level.as_bytes());
         }
     }
-}
-
-/// Returns the fields that conditions see in a text which has been stored after this parser.
-pub(crate) fn fields_of_stored(parser: &Parser, text: &[u8]) -> logs::record::Fields<'static> {
-    let mut fields = logs::record::Fields::default();
-    if parser.settings().line.is_some() {
-        fields.set(LOST_FIELDS, b"true");
-        return fields;
-    }
-
-    let Parsed { labels, metadata, matched, .. } =
-        parser.parse(text, Reference::of_receipt(0), None, &mut History::default());
-    for found in [labels, metadata, matched] {
-        fields.extend(found);
-    }
-    fields
 }
 
 impl StageKind for Parse {

@@ -144,3 +144,15 @@ fn the_hash_depends_on_the_key_and_a_missing_key_is_an_error() {
     let why = why.to_string();
     assert!(why.contains("stage `x`"), "{why}");
 }
+
+/// The numbers follow from the formula in `docs/wire.md`.
+#[test]
+fn the_stored_fingerprints_do_not_change() {
+    let dir = tempfile::tempdir().expect("failed to create a temporary directory");
+    let stages = "process:
+  - { name: a, signal: logs, redact: { '*': [ card ], pin: '.+' } }
+  - { name: b, signal: logs, delete: [ cookie ] }
+";
+    let all = Vec::from_iter(config(dir.path(), stages).process.iter().flat_map(config::Stage::fingerprints));
+    assert_eq!(all, [1_230_597_350, 1_629_210_087, 1_621_246_806]);
+}

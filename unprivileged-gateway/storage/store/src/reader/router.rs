@@ -111,6 +111,11 @@ impl Router {
         Router { release_route: None, ..self }
     }
 
+    /// Returns the router that treats all records as released ones, if those have another route.
+    pub(crate) fn for_releases(self) -> Option<Router> {
+        Some(Router { route: self.release_route?, release_route: None, ..self })
+    }
+
     fn route_of(&self, intake_meta: &IntakeMetadata) -> &Route {
         match &self.release_route {
             Some(release_route) if intake_meta.released.is_some() => release_route,
