@@ -191,8 +191,8 @@ def kubelet(trial: Trial) -> None:
     release.check_log()
 
     # The kubelets' certificates are not valid for this name.
-    tls = "gateway.config.scrape.kubernetes.kubelet.tls"
-    release.upgrade(f"{tls}.ca_file={ACCOUNT}/ca.crt,{tls}.server_name=other.invalid")
+    job = "gateway.config.scrape.kubernetes.kubelet"
+    release.upgrade(f"{job}.role=node,{job}.tls.ca_file={ACCOUNT}/ca.crt,{job}.tls.server_name=other.invalid")
 
     def check_problem() -> None:
         listed = release.api("bulkhead-0", "/api/v1/problems")["problems"]
