@@ -191,6 +191,7 @@ def kubelet(trial: Trial) -> None:
     release.check_log()
 
     # The kubelets' certificates are not valid for this name.
+    trial.alerts.allow("CollectionIncomplete")
     job = "gateway.config.scrape.kubernetes.kubelet"
     release.upgrade(f"{job}.role=node,{job}.tls.ca_file={ACCOUNT}/ca.crt,{job}.tls.server_name=other.invalid")
 
