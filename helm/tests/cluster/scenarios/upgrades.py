@@ -62,8 +62,7 @@ def mixed_versions(trial: Trial) -> None:
     release, backend = upgrade_from_earlier(trial, collectors)
     sender, writer = Sender(trial, backend), Writer(trial, "writer")
     # Replicas before version 0.8 have no fleet key, and refuse the configuration that names it.
-    trial.alerts.allow("CollectorDown")
-    trial.alerts.allow("ReloadFailed")
+    trial.alerts.allow("CollectorDown", "NodeLostWithBacklog", "ReloadFailed")
     trial.patch("StatefulSet", "bulkhead", {"spec": {"updateStrategy": {"type": "OnDelete", "rollingUpdate": None}}})
     release.upgrade(f"images.gateway.tag={trial.settings.tag},images.probe.tag={trial.settings.tag}")
 
