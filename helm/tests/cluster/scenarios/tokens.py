@@ -18,6 +18,8 @@ from .aks import start_nginx
 
 # Every report begins with this text, so a capture without it has seen nothing.
 REPORT = b"bulkhead-fleet/1"
+# This protocol number selects all packets.
+ETH_P_ALL = 3
 INGRESS = """
 daemon off; pid /tmp/pid; events {}
 http {
@@ -44,7 +46,7 @@ def capture(texts: list[bytes]) -> Iterator[set[bytes]]:
                 if interface != "lo":
                     seen.update(text for text in texts if text in packet)
 
-    with socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(socket.ETH_P_ALL)) as packets:
+    with socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(ETH_P_ALL)) as packets:
         packets.settimeout(0.2)
         reader = threading.Thread(target=read, args=[packets])
         reader.start()
