@@ -196,7 +196,7 @@ impl TestAdmin {
         Reply::of(&self.raw(format!("{request}\r\n").as_bytes()).await)
     }
 
-    /// Posts the form of the page for signing in.
+    /// Submits the sign-in form.
     async fn sign_in(&self, token: &str, header: &str) -> Reply {
         let form = format!("token={token}");
         let head = format!("Host: localhost\r\nConnection: close\r\nContent-Length: {}\r\n{header}", form.len());

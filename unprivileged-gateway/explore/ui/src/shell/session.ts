@@ -13,13 +13,13 @@ export async function signInWithLink(): Promise<void> {
   await fetch('./', { method: 'POST', body: new URLSearchParams({ token }) }).catch(() => null);
 }
 
-/** The reload shows the page for signing in. If the request has failed, it shows that the session is still open. */
+/** Reloads even if the request fails, so that the user sees whether the session has ended. */
 export async function signOut(): Promise<void> {
   await request('sign-out', { method: 'POST' }).catch(() => null);
   location.reload();
 }
 
-/** Replaces the page by the one for signing in when its session ends, so that its records leave the screen. */
+/** Shows the sign-in page when the session ends, so that no records stay visible. */
 export function leaveWithSession(stream: Stream): void {
   let hadSession = false;
   stream.changed.on((link) => {

@@ -57,6 +57,7 @@ impl deliver::Transport for Network {
 
         let status = self.respond(backend, tenant, &plain);
         Box::pin(async move {
+            // The clock is simulated. This latency lets a reload or a crash fall between request and response.
             tokio::time::sleep(Duration::from_millis(10)).await;
             Ok(Reply { status, headers: HeaderMap::new(), body: Vec::new() })
         })

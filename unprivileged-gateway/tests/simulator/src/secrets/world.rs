@@ -169,6 +169,7 @@ impl World {
         self.tasks.drive(work, commit).await
     }
 
+    /// Advances the simulated clock, so it takes no real time.
     async fn pass_second(&mut self) -> Result<(), String> {
         self.drive(tokio::time::sleep(Duration::from_secs(1))).await;
         for Process { config, storage, supervisor } in self.nodes.iter_mut().flat_map(|node| &mut node.process) {
