@@ -160,6 +160,8 @@ impl LogTailer {
             self.scan_roots(sink, changes, now);
             timers.full_scan.record_timed_run(now, self.now());
             are_names_stale = false;
+        } else if are_names_stale {
+            self.files.expect_scan();
         }
 
         if !changes.written.is_empty() && timers.written.is_due(now, millis(intervals.read)) {

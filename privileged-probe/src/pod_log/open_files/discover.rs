@@ -151,6 +151,11 @@ impl OpenFiles {
         }
     }
 
+    /// Records that names have changed since the last scan.
+    pub(in crate::pod_log) fn expect_scan(&mut self) {
+        self.is_scan_stale = true;
+    }
+
     /// Returns whether a container's file is waiting for a scan to find or confirm it.
     pub(in crate::pod_log) fn wants_scan(&self) -> bool {
         let mut files = self.unresolved.keys().filter_map(|inode| self.open.get(inode));
@@ -302,5 +307,28 @@ mod tests {
             tailer.files.open_queued(&sink, now);
             assert_eq!((tailer.files.len(), tailer.files.wants_scan()), expected);
         }
+    }
+
+    #[test]
+    fn a_deleted_file_stays_open_until_a_late_scan_has_looked_for_its_successor() {
+        let dir = tempfile::tempdir().expect("create a temporary directory");
+        let log = dir.path().join("pod/web/0.log");
+        std::fs::create_dir_all(dir.path().join("pod/web")).expect("create the directory");
+        std::fs::write(&log, "").expect("write the file");
+        let options = Options { roots: vec![dir.path().into()], state: dir.path().into(), ..Options::default() };
+        let mut tailer = LogTailer::open(&options, Arc::new(ParserSandbox::disconnected())).expect("open the root");
+        let sink = Outbox::new().expect("create the outbox");
+        let mut now = tailer.now();
+        let files = &mut tailer.files;
+        files.apply_scan(find::scan(&files.places), &sink, now);
+        files.open_queued(&sink, now);
+        std::fs::remove_file(&log).expect("delete the file");
+        files.poll_all(&sink, now);
+        now.mono += 60_000;
+
+        files.expect_scan();
+        assert!(!files.is_final(files.open.values().next().expect("the file is open"), now));
+        files.apply_scan(find::scan(&files.places), &sink, now);
+        assert!(files.is_final(files.open.values().next().expect("the file is open"), now));
     }
 }

@@ -367,6 +367,9 @@ impl OpenFiles {
         // `next_since` is when a later file of the container appeared, and `gone_since` when this one lost its name.
         match (file.next_since, file.gone_since) {
             (Some(since), _) => is_quiet(since, ROTATED_QUIET_MS) || now.age_ms(file.modified) >= ROTATED_QUIET_MS,
+            // The kubelet deletes a rotated file when it has compressed it. The next scan finds the file in which its
+            // last line continues.
+            _ if file.is_deleted() && self.is_of_container(file) && self.is_scan_stale => false,
             (_, Some(since)) if file.is_deleted() => is_quiet(since, DELETED_QUIET_MS),
             (_, Some(since)) => is_quiet(since, MOVED_QUIET_MS) && (file.unread() == 0 || self.has_waited(file, now)),
             _ => false,
