@@ -98,11 +98,6 @@ let
     in
     unit ? ImportCredential || lib.any (key: lib.any provides (lib.toList (unit.${key} or [ ]))) keys;
   usesSettings = options.services.bulkhead.gateway.configFile.highestPrio == (lib.mkOptionDefault null).priority;
-  # The module cannot see what a `configFile` asks for.
-  readsClockState =
-    !usesSettings
-    || (cfg.settings.node.wait_for_clock or null) != null
-    || (cfg.settings.scrape.host.timex or null) == true;
   # Returns the keys that a definition of `settings` sets, each as a list of names.
   keysOf =
     key: value:
@@ -189,8 +184,8 @@ in
                 default = null;
                 example = "10m";
                 description = ''
-                  For how long after a boot logs and scrapes wait until the clock is set, from 10s to 1d. They then get
-                  their true times. With null, nothing waits and no time is corrected.
+                  For how long after a boot logs and metrics wait until the clock is set, from 10s to 1d. They then get
+                  their true times. With null, they wait for 10m, and only if the clock is evidently behind.
                 '';
               };
             });
@@ -519,7 +514,7 @@ in
         PrivateUsers = !hasPrivilegedPort;
         ProtectHome = true;
         # It would forbid asking whether the clock is synchronised. Without CAP_SYS_TIME the clock cannot be set.
-        ProtectClock = !readsClockState;
+        ProtectClock = false;
         # "pid" would hide /proc/stat, /proc/meminfo and the other sources of host metrics.
         ProcSubset = "all";
         # The traffic of a container is read through one of its processes.
@@ -534,8 +529,8 @@ in
           "~@privileged @resources"
           # Searches lower the priority of their threads.
           "setpriority"
-        ]
-        ++ lib.optional readsClockState "adjtimex clock_adjtime";
+          "adjtimex clock_adjtime"
+        ];
         LimitNOFILE = 65536;
         # The gateway stops within 5 s on a restart.
         TimeoutStopSec = 10;

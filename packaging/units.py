@@ -33,13 +33,6 @@ def with_debian_paths(line):
     return line
 
 
-def with_clock_state(lines: list[str]) -> list[str]:
-    """Lets the gateway read the clock's state, because the package's configuration can be edited to ask for it."""
-    lines = ["ProtectClock=false" if line == "ProtectClock=true" else line for line in lines]
-    lines.insert(lines.index("SystemCallFilter=setpriority") + 1, "SystemCallFilter=adjtimex clock_adjtime")
-    return lines
-
-
 def wanted(node):
     """Returns the text of each generated file, by name."""
     files = {}
@@ -48,8 +41,6 @@ def wanted(node):
         if unit == path or not unit.startswith("bulkhead-"):
             continue
         lines = [with_debian_paths(line) for line in lines]
-        if unit == "bulkhead-gateway.service":
-            lines = with_clock_state(lines)
         # NixOS links a unit to the target that wants it; Debian's tools create the link from these lines.
         targets = re.findall(rf"{UNITS}(\S+)\.wants/{re.escape(unit)}$", "\n".join(node["links"]), re.M)
         if targets:

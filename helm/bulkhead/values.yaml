@@ -54,8 +54,7 @@ images:
     pullPolicy: IfNotPresent
 
 # -- Destinations for both workloads, in the form of `send` in the gateway's configuration. An entry with the same kind
-# and name in `gateway.config.send` or `collector.config.send` replaces it for that workload. A `remote_write` receiver
-# needs an out-of-order window.
+# and name in `gateway.config.send` or `collector.config.send` replaces it for that workload.
 # @schema { $ref: "#/definitions/Destinations" }
 send: {}
 
@@ -334,8 +333,10 @@ collector:
   # -- Let the users of the gateway pods search and release each node's records. Requires `reportToGateway`.
   allowQueries: true
   # -- Send to the gateway pods instead of the backends. The backlog of an outage then lies on the gateway pods'
-  # volumes, and survives the loss of a node. `config.send` must have no backend that the gateway pods lack.
-  sendThroughGateway: false
+  # volumes, and survives the loss of a node. `auto` does so if both workloads have the same backends and a certificate
+  # is available, and the notes of the release otherwise say why not.
+  # @schema { type: [ string, boolean ], enum: [ auto, true, false ] }
+  sendThroughGateway: auto
   # -- An existing Secret for `sendThroughGateway`, with `ca.crt`, and with `tls.crt` and `tls.key` for server and
   # client authentication as `NAME-cluster.NAMESPACE.svc`. If empty, Helm generates one, provided that it has access to
   # the cluster.
@@ -516,11 +517,11 @@ monitoring:
   tlsConfig: {}
 
 rules:
-  # -- Create a PrometheusRule with the alerts. `auto` does so with `recommended`, if the cluster has that kind.
+  # -- Create a PrometheusRule with the alerts. `auto` does so if the cluster has that kind.
   # @schema { type: [ string, boolean ], enum: [ auto, true, false ] }
   enabled: auto
-  # -- Labels by which the operator selects the PrometheusRule. With `recommended`, they default to the `ruleSelector`
-  # of the Prometheus objects that Helm finds.
+  # -- Labels by which the operator selects the PrometheusRule. They default to the `ruleSelector` of the Prometheus
+  # objects that Helm finds.
   labels: {}
   # -- Also install the alert `ServiceIncident`, for services whose spans show a large incident.
   incidents: false

@@ -478,6 +478,7 @@ def other_checks(chart):
         ("both workloads hide the same", partial(hiding.wrong_stages, *installed)),
         ("collector pods get no token", partial(hiding.wrong_keys_of_collectors, *installed)),
         ("the notes say if no alert is installed", partial(lookup.wrong_notes_on_alerts, *installed)),
+        ("collector pods use the gateway pods if they can", partial(lookup.wrong_routes_of_collectors, *installed)),
         ("a Service leaves a name to its owner", partial(lookup.wrong_service_names, *installed)),
         ("the namespace of kube-prometheus-stack is trusted", partial(lookup.wrong_trusted_namespaces, *installed)),
         ("the collector's Service and host ports", partial(wrong_collector_service, chart)),

@@ -97,6 +97,38 @@ def wrong_notes_on_alerts(chart: helm.Chart, release: str, namespace: str) -> It
             yield f"with rules.enabled={enabled}, the notes contradict the objects"
 
 
+def wrong_routes_of_collectors(chart: helm.Chart, release: str, namespace: str) -> Iterator[str]:
+    """Each case has values beside a shared Loki, and the reason in the notes if the collector pods send directly."""
+    loki = {"url": "http://loki/push"}
+
+    def with_own(component: str, send: Json) -> Json:
+        return {component: {"config": {"send": send}}}
+
+    cases: list[tuple[Json, str | None]] = [
+        ({}, None),
+        (with_own("gateway", {"remote_write": {"b": {"url": "http://mimir/push"}}}), None),
+        (with_own("gateway", {"otlp": {"b": {"endpoint": "http://tempo:4317", "signals": ["traces"]}}}), None),
+        (with_own("gateway", {"loki": {"b": loki | {"where": {"source": "otlp"}}}}), None),
+        (with_own("gateway", {"loki": {"b": loki}}), "send.loki.b would get their records too"),
+        (with_own("gateway", {"otlp": {"b": {"endpoint": "http://b:4317"}}}), "send.otlp.b would get their records"),
+        (with_own("gateway", {"loki": {"a": loki | {"tenant": "b"}}}), "replaces the shared destination"),
+        (with_own("collector", {"loki": {"b": loki}}), "collector.config.send has a backend"),
+        ({"send": {"loki": {"a": loki | {"tenant": "${K8S_NODE_NAME}"}}}}, "variables whose values differ"),
+        ({"gateway": {"existingConfigMap": "a"}}, "cannot read existingConfigMap"),
+        ({"gateway": {"enabled": False}}, "has no gateway pods"),
+    ]
+    for values, reason in cases:
+        files = render(chart, release, namespace, [], {"send": {"loki": {"a": loki}}} | values)
+        maps = {o["metadata"]["name"]: o["data"] for o in objects_in(files) if o["kind"] == "ConfigMap"}
+        kinds = list(yaml.safe_load(maps[f"{release}-collector"]["10-chart.yaml"])["send"])
+        if kinds != (["loki"] if reason else ["edge"]):
+            yield f"{values}: the collector pods send to {kinds}"
+        if not reason and "send directly" in files["bulkhead/templates/NOTES.txt"]:
+            yield f"{values}: the notes say that they send directly"
+        if reason and reason not in files["bulkhead/templates/NOTES.txt"]:
+            yield f"{values}: the notes do not say why they send directly"
+
+
 def wrong_service_names(chart: helm.Chart, release: str, namespace: str) -> Iterator[str]:
     """Installs beside Services that have the wanted names. Each case says whether the release may use those names."""
     wanted, defaults = {"alloy", "alloy-node"}, {release, f"{release}-collector"}

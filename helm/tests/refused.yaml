@@ -127,3 +127,7 @@
     existingSecret: a
     send: { loki: { a: { url: "http://loki/push" }, audit: { url: "http://audit/push" } } }
     collector: { sendThroughGateway: true, edgeSecret: edge, config: { send: { loki: { a: { url: "http://loki/push" } } } } }
+- says: "would write their sums of OTLP deltas to the same series"
+  values: { send: { remote_write: { a: { url: "http://mimir/api/v1/push" } } } }
+- says: "would each sample a part of a trace"
+  values: { send: { otlp: { a: { endpoint: "http://tempo:4317", tail_sampling: {} } } } }

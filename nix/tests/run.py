@@ -27,10 +27,9 @@ from testkit.schema import receiver_addresses
 
 BINARIES = pathlib.Path(os.environ.get("BULKHEAD_BIN_DIR", TARGET / "ci")).resolve()
 # The maximum scores of `systemd-analyze security`. The remaining exposure is what each service needs to work.
-EXPOSURE_MAX = {"bulkhead-gateway.service": 1.3, "bulkhead-probe.service": 1.6}
+EXPOSURE_MAX = {"bulkhead-gateway.service": 1.6, "bulkhead-probe.service": 1.6}
 # systemd counts these calls as writing to the clock, which the gateway cannot do without CAP_SYS_TIME.
 CLOCK_CALLS = "SystemCallFilter=adjtimex clock_adjtime"
-EXPOSURE_WITH_CLOCK_MAX = 1.6
 
 NIX = None
 MISSING = ""
@@ -144,9 +143,7 @@ class Units(unittest.TestCase):
                 score = re.search(r"Overall exposure level for .*?: ([0-9.]+)", output)
                 self.assertIsNotNone(score, output)
                 verified[unit.name] = max(verified.get(unit.name, 0), float(score[1]))
-                reads_clock_state = CLOCK_CALLS in self.units[unit]
-                maximum = EXPOSURE_WITH_CLOCK_MAX if reads_clock_state else EXPOSURE_MAX[unit.name]
-                self.assertLessEqual(float(score[1]), maximum, output)
+                self.assertLessEqual(float(score[1]), EXPOSURE_MAX[unit.name], output)
         self.assertEqual(set(verified), set(EXPOSURE_MAX))
         print(f"exposure: {verified}")
 
@@ -363,17 +360,10 @@ class Modules(unittest.TestCase):
             ports = NIX.module("{ services.bulkhead.gateway = { %s }; }" % settings)["firewall"]
             self.assertIn(7777, ports["allowedTCPPorts"] + ports["allowedUDPPorts"], path)
 
-    def test_the_state_of_the_clock_can_be_read_only_if_the_configuration_may_need_it(self):
-        for setting, is_needed in (
-            ("", False),
-            ("settings.scrape.host = { systemd = true; timex = false; };", False),
-            ("settings.scrape.host.timex = true;", True),
-            ('settings.node.wait_for_clock = "10m";', True),
-            ('configFile = "/etc/own.yaml";', True),
-        ):
-            output = NIX.module("{ services.bulkhead.gateway = { enable = true; %s }; }" % setting)
-            unit = output["units"]["bulkhead-gateway.service"].splitlines()
-            self.assertEqual([CLOCK_CALLS in unit, "ProtectClock=false" in unit], [is_needed] * 2, setting)
+    def test_the_state_of_the_clock_can_be_read_by_default(self):
+        output = NIX.module("{ services.bulkhead.gateway.enable = true; }")
+        unit = output["units"]["bulkhead-gateway.service"].splitlines()
+        self.assertLessEqual({CLOCK_CALLS, "ProtectClock=false"}, set(unit))
 
     def test_syslog_and_pushes_get_their_ports_and_a_capability_only_below_1024(self):
         settings = """{ services.bulkhead.gateway = { enable = true; openFirewall = true; settings.receive = {

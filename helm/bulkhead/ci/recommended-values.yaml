@@ -11,6 +11,5 @@ send:
 egress: { enabled: true }
 collector:
   perfEventParanoid: 2
-  sendThroughGateway: true
   edgeSecret: bulkhead-edge-tls
   config: { logs: { pods: { labels: [ namespace, pod, container ] } } }

@@ -2,9 +2,71 @@
 
 {{/* Returns the name of the Secret with the certificate of both sides, or nothing if the collectors send directly. */}}
 {{- define "bulkhead.edgeSecret" -}}
-{{- if and .Values.collector.enabled .Values.collector.sendThroughGateway -}}
+{{- $wanted := toString .Values.collector.sendThroughGateway -}}
+{{- $isAutomatic := and (eq $wanted "auto") (not (include "bulkhead.whyDirect" .)) -}}
+{{- if and .Values.collector.enabled (or (eq $wanted "true") $isAutomatic) -}}
 {{- .Values.collector.edgeSecret | default (printf "%s-edge" (include "bulkhead.fullname" .)) -}}
 {{- end -}}
+{{- end -}}
+
+{{/*
+Returns why `auto` leaves the collectors sending directly, or nothing. It does so whenever a backend might get other
+records through the gateway pods. Only values are read, because the configurations depend on the result.
+*/}}
+{{- define "bulkhead.whyDirect" -}}
+{{- $values := deepCopy (dict "send" .Values.send "gateway" .Values.gateway.config "collector" .Values.collector.config) -}}
+{{- include "bulkhead.removeNulls" $values -}}
+{{- $shared := toJson $values.send -}}
+{{- $hasSameVariables := eq (toJson (pick .Values.gateway "extraEnv" "envFrom")) (toJson (pick .Values.collector "extraEnv" "envFrom")) -}}
+{{- $hasOwnBackend := false -}}
+{{- range omit (($values.collector).send | default dict) "prometheus" }}{{ if . }}{{ $hasOwnBackend = true }}{{ end }}{{ end -}}
+{{- if not .Values.gateway.enabled -}}
+the release has no gateway pods
+{{- else if $hasOwnBackend -}}
+collector.config.send has a backend; move it to the top-level send
+{{- else if not $values.send -}}
+the top-level send has no destination
+{{- else if or .Values.gateway.existingConfigMap .Values.collector.existingConfigMap -}}
+the chart cannot read existingConfigMap
+{{- else if hasKey (($values.gateway).receive | default dict) "edge" -}}
+the gateway pods use receive.edge for other edges
+{{- else if or (regexMatch "\\$\\{(K8S_NODE_NAME|HOSTNAME|POD_NAME[^S]|POD_IP)" $shared) (and (contains "${" $shared) (not $hasSameVariables)) -}}
+the top-level send has variables whose values differ in the gateway pods
+{{- else if include "bulkhead.otherRecipients" $values -}}
+{{- include "bulkhead.otherRecipients" $values -}}
+{{- else if not (or .Values.collector.edgeSecret (lookup "v1" "Namespace" "" "kube-system")) -}}
+Helm cannot generate a certificate without access to the cluster; set collector.edgeSecret
+{{- end -}}
+{{- end -}}
+
+{{/*
+Called with a dict of the shared `send`, and the `gateway`'s and the `collector`'s configuration. Returns how the gateway
+pods' destinations for the signals of the collectors differ from the shared ones, or nothing.
+*/}}
+{{- define "bulkhead.otherRecipients" -}}
+{{- $collector := .collector | default dict -}}
+{{- $signals := list -}}
+{{- if $collector.logs }}{{ $signals = append $signals "logs" }}{{ end -}}
+{{- if $collector.profiles }}{{ $signals = append $signals "profiles" }}{{ end -}}
+{{- /* The collectors' own metrics are welcome at any backend, because the alerts need them. */ -}}
+{{- if omit ($collector.scrape | default dict) "self" }}{{ $signals = append $signals "metrics" }}{{ end -}}
+{{- if $collector.receive }}{{ $signals = list "logs" "metrics" "traces" "profiles" }}{{ end -}}
+{{- $usual := dict "loki" (list "logs") "remote_write" (list "metrics") "prometheus" (list "metrics") "pyroscope" (list "profiles") "otlp" (list "logs" "metrics" "traces") "edge" (list "logs" "metrics" "traces" "profiles") -}}
+{{- $why := "" -}}
+{{- range $kind, $destinations := (.gateway).send -}}
+{{- range $name, $destination := $destinations -}}
+{{- $twin := dig $kind $name nil $.send -}}
+{{- $getsMore := false -}}
+{{- range $destination.signals | default (get $usual $kind) }}{{ if has . $signals }}{{ $getsMore = true }}{{ end }}{{ end -}}
+{{- if and $twin (not (deepEqual $twin $destination)) -}}
+{{- $why = printf "gateway.config.send.%s.%s replaces the shared destination of that name" $kind $name -}}
+{{- else if and $getsMore (not $twin) (not (and (kindIs "map" $destination.where) (hasKey $destination.where "source"))) -}}
+{{- $why = printf "gateway.config.send.%s.%s would get their records too; give it a `where` on `source`" $kind $name -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- if not (hasKey (.gateway | default dict) "local_view") }}{{ $why = $why | default "the gateway pods have no local_view, and so may refuse a signal" }}{{ end -}}
+{{- $why -}}
 {{- end -}}
 
 {{/* Called with a dict of `root` and the gateway pods' `config`, to which it adds the listener. */}}

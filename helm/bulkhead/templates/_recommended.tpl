@@ -1,5 +1,5 @@
 {{/*
-Resolves the values whose default is `auto`, which depend on `recommended`. Unless noted otherwise, a definition is called
+Resolves the values whose default is `auto`, most of which depend on `recommended`. Unless noted otherwise, a definition is called
 with the root.
 */}}
 
@@ -56,13 +56,14 @@ with full buffers at any load, so its utilisation says nothing about the number 
 {{- define "bulkhead.installs" -}}
 {{- $root := first . -}}
 {{- $hasOperator := $root.Capabilities.APIVersions.Has "monitoring.coreos.com/v1/PrometheusRule" -}}
-{{- include "bulkhead.isOn" (list (index $root.Values (last .)).enabled (and $root.Values.recommended $hasOperator)) -}}
+{{- $isUseful := and $hasOperator (or $root.Values.recommended (eq (last .) "rules")) -}}
+{{- include "bulkhead.isOn" (list (index $root.Values (last .)).enabled $isUseful) -}}
 {{- end -}}
 
 {{/* Returns the PrometheusRule's own labels as YAML. kube-prometheus-stack ignores a rule without its release's label. */}}
 {{- define "bulkhead.ruleLabels" -}}
 {{- $labels := deepCopy (.Values.rules.labels | default dict) -}}
-{{- if and .Values.recommended (not $labels) (.Capabilities.APIVersions.Has "monitoring.coreos.com/v1/Prometheus") -}}
+{{- if and (not $labels) (.Capabilities.APIVersions.Has "monitoring.coreos.com/v1/Prometheus") -}}
 {{- range (lookup "monitoring.coreos.com/v1" "Prometheus" "" "").items -}}
 {{- $labels = merge $labels (dig "spec" "ruleSelector" "matchLabels" dict .) -}}
 {{- end -}}

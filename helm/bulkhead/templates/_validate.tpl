@@ -119,6 +119,15 @@
 {{- if $shared -}}
 {{- fail (printf "without clustering, up to %d replicas would all scrape the same targets (%s): set existingSecret to provide a key for gateway.cluster, or run one replica" $maxReplicas (join ", " $shared)) -}}
 {{- end -}}
+{{- $full := include "bulkhead.config" (dict "root" . "component" "gateway") | fromYaml -}}
+{{- $addsUp := or ($full.send).remote_write ($full.send).prometheus -}}
+{{- $hasOtlp := or (hasKey ($full.receive | default dict) "otlp") (hasKey ($full.receive | default dict) "edge") -}}
+{{- if and $addsUp $hasOtlp -}}
+{{- fail (printf "without clustering, up to %d replicas would write their sums of OTLP deltas to the same series: set existingSecret to provide a key for gateway.cluster, or run one replica" $maxReplicas) -}}
+{{- end -}}
+{{- if contains "\"tail_sampling\":" (toJson $full.send) -}}
+{{- fail (printf "without clustering, up to %d replicas would each sample a part of a trace: set existingSecret to provide a key for gateway.cluster, or run one replica" $maxReplicas) -}}
+{{- end -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

@@ -170,12 +170,11 @@ class Release:
         """Returns the active targets of all replicas."""
         return [target for pod in self.pods() for target in self.api(pod, "/api/v1/targets")["data"]["activeTargets"]]
 
-    def check_log(self, component: str = "gateway", expected_warning: str | None = None) -> None:
-        """The chart's configuration must cause no unexpected warning, and need only rights that the chart grants."""
+    def check_log(self, component: str = "gateway") -> None:
+        """The chart's configuration must cause no warning, and need only rights that the chart grants."""
         for pod in self.pods(component):
             lines = self.trial.log(pod, "gateway").splitlines()
             # The file is named on the line after the warning.
             warnings = [text for text, place in zip(lines, lines[1:]) if "10-chart.yaml" in place]
-            warnings = [text for text in warnings if not (expected_warning and expected_warning in text)]
             warnings += [line for line in lines if "is forbidden" in line]
             self.trial.check(not warnings, f"{pod} warns about the chart's configuration or rights: {warnings}")

@@ -18,17 +18,19 @@ The collector pods read the nodes' logs and processes, which requires the Pod Se
     kubectl label namespace telemetry pod-security.kubernetes.io/enforce=privileged --overwrite
 If a node cannot be profiled, its probe logs the reason:
     kubectl -n telemetry logs -l app.kubernetes.io/instance=bulkhead,app.kubernetes.io/component=collector -c probe --prefix --tail=-1
+The collector pods send directly to the backends, so a node that is removed during an outage takes its backlog along.
+They cannot send through the gateway pods, because Helm cannot generate a certificate without access to the cluster; set collector.edgeSecret.
 
-The remote_write receiver needs an out-of-order window that is longer than its longest outage. Without one, it rejects
-part of the backlog after scaling or a restart, and those samples go to quarantine. In Prometheus' configuration:
+The remote_write receiver rejects late samples after an outage of over an hour, or if a gateway pod stays away or leaves
+with a backlog. They go to quarantine, unless it has an out-of-order window. In Prometheus' configuration:
     storage: { tsdb: { out_of_order_time_window: 1h } }
 
 The identity 00000000-0000-0000-0000-000000000000 needs a federated credential for each of these subjects:
     system:serviceaccount:telemetry:bulkhead
     system:serviceaccount:telemetry:bulkhead-collector
 
-No alert is installed, so nobody is notified when collection fails or records are lost. With the Prometheus Operator, set
-rules.enabled=true. Otherwise add the chart's file files/rules/bulkhead.yaml to the rules of your Prometheus.
+No alert is installed, so nobody is notified when collection fails or records are lost. Without the Prometheus Operator, add
+the chart's file files/rules/bulkhead.yaml to the rules of your Prometheus.
 
 global.imageRegistry is not set, so the nodes must already have bulkhead-gateway:0.7.0 and bulkhead-probe:0.7.0.
 ---

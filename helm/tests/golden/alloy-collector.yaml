@@ -4,9 +4,11 @@ The collector pods read the nodes' logs and processes, which requires the Pod Se
     kubectl label namespace telemetry pod-security.kubernetes.io/enforce=privileged --overwrite
 If a node cannot be profiled, its probe logs the reason:
     kubectl -n telemetry logs -l app.kubernetes.io/instance=bulkhead,app.kubernetes.io/component=collector -c probe --prefix --tail=-1
+The collector pods send directly to the backends, so a node that is removed during an outage takes its backlog along.
+They cannot send through the gateway pods, because the release has no gateway pods.
 
-No alert is installed, so nobody is notified when collection fails or records are lost. With the Prometheus Operator, set
-rules.enabled=true. Otherwise add the chart's file files/rules/bulkhead.yaml to the rules of your Prometheus.
+No alert is installed, so nobody is notified when collection fails or records are lost. Without the Prometheus Operator, add
+the chart's file files/rules/bulkhead.yaml to the rules of your Prometheus.
 ---
 # templates/check.yaml
 apiVersion: v1

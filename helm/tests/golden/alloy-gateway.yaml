@@ -14,12 +14,12 @@ To list what is not collected or delivered:
 To list the cluster's members through the same port-forward:
     curl -s http://localhost:12345/api/v0/web/peers
 
-The remote_write receiver needs an out-of-order window that is longer than its longest outage. Without one, it rejects
-part of the backlog after scaling or a restart, and those samples go to quarantine. In Prometheus' configuration:
+The remote_write receiver rejects late samples after an outage of over an hour, or if a gateway pod stays away or leaves
+with a backlog. They go to quarantine, unless it has an out-of-order window. In Prometheus' configuration:
     storage: { tsdb: { out_of_order_time_window: 1h } }
 
-No alert is installed, so nobody is notified when collection fails or records are lost. With the Prometheus Operator, set
-rules.enabled=true. Otherwise add the chart's file files/rules/bulkhead.yaml to the rules of your Prometheus.
+No alert is installed, so nobody is notified when collection fails or records are lost. Without the Prometheus Operator, add
+the chart's file files/rules/bulkhead.yaml to the rules of your Prometheus.
 ---
 # templates/check.yaml
 apiVersion: v1

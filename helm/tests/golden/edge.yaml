@@ -13,8 +13,8 @@ To list what is not collected or delivered:
 To list the cluster's members through the same port-forward:
     curl -s http://localhost:12345/api/v0/web/peers
 
-No alert is installed, so nobody is notified when collection fails or records are lost. With the Prometheus Operator, set
-rules.enabled=true. Otherwise add the chart's file files/rules/bulkhead.yaml to the rules of your Prometheus.
+No alert is installed, so nobody is notified when collection fails or records are lost. Without the Prometheus Operator, add
+the chart's file files/rules/bulkhead.yaml to the rules of your Prometheus.
 
 global.imageRegistry is not set, so the nodes must already have bulkhead-gateway@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef.
 ---

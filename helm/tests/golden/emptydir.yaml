@@ -12,13 +12,10 @@ page-token, fleet-key and hash-key, and set existingSecret to its name.
 To list what is not collected or delivered:
     kubectl -n telemetry exec svc/bulkhead -- gateway problems
 
-Clustering is disabled. Each gateway pod scrapes all targets, and a gateway pod that leaves does not hand over its backlog.
-OTLP deltas need clustering or a single gateway pod, because the gateway pods would write their sums to the same series.
-
 No destination is configured in `send`. Received data is shown in the web UI for a few minutes, but is not forwarded.
 
-No alert is installed, so nobody is notified when collection fails or records are lost. With the Prometheus Operator, set
-rules.enabled=true. Otherwise add the chart's file files/rules/bulkhead.yaml to the rules of your Prometheus.
+No alert is installed, so nobody is notified when collection fails or records are lost. Without the Prometheus Operator, add
+the chart's file files/rules/bulkhead.yaml to the rules of your Prometheus.
 
 global.imageRegistry is not set, so the nodes must already have bulkhead-gateway:0.7.0.
 ---

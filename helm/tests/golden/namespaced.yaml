@@ -16,8 +16,8 @@ To list the cluster's members through the same port-forward:
 
 No destination is configured in `send`. Received data is shown in the web UI for a few minutes, but is not forwarded.
 
-No alert is installed, so nobody is notified when collection fails or records are lost. With the Prometheus Operator, set
-rules.enabled=true. Otherwise add the chart's file files/rules/bulkhead.yaml to the rules of your Prometheus.
+No alert is installed, so nobody is notified when collection fails or records are lost. Without the Prometheus Operator, add
+the chart's file files/rules/bulkhead.yaml to the rules of your Prometheus.
 
 global.imageRegistry is not set, so the nodes must already have bulkhead-gateway:0.7.0.
 ---

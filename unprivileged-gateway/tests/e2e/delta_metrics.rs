@@ -89,6 +89,33 @@ async fn deltas_add_up_to_the_same_sums_through_kills_of_the_gateway() {
     assert!(ledger.adds_up() && ledger.dropped <= 2 * KILLS && ledger.damaged == 0, "{ledger:?}");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_kill_after_a_purge_leaves_the_sums_right() {
+    let _guard = shared().await;
+    let sink = sink().await;
+    let send = format!("remote_write: {{ sink: {{ url: 'http://{}/api/v1/write' }} }}", sink.remote_write.unwrap());
+    let setup = Setup { send, ..Setup::default() };
+    let mut gateway = setup.start();
+    let begin_ms = now_ms();
+    let series = identity([("__name__", "orders_total"), ("job", "till")].into_iter());
+
+    for n in 1..=12 {
+        let headers = [("content-type", "application/json")];
+        let response = http::request(setup.otlp_http, "POST", "/v1/metrics", &headers, &delta(begin_ms, n));
+        assert_eq!(response.unwrap().status, 200);
+        let sum = eventually("the sum arrives", TIMEOUT, || sink.series(|all| all.at(series, (begin_ms + n) as i64)));
+        assert_eq!(f64::from_bits(sum), (n * (n + 1) / 2) as f64, "after {n} deltas");
+        if n % 5 == 0 {
+            eventually("it is confirmed", TIMEOUT, || gateway.destination("remote_write", "sink").waiting == 0);
+            setup.run_ok(&["wal", "purge", "metrics", "--yes"]);
+        }
+        if n == 10 {
+            gateway.kill();
+            gateway = setup.start();
+        }
+    }
+}
+
 /// Starts Prometheus, and configures a gateway that writes to it.
 fn with_prometheus(scenario: &str, config: &str) -> Option<(Setup, Prometheus)> {
     let binary = binary(scenario)?;

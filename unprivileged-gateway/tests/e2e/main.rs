@@ -37,6 +37,7 @@ mod log_records;
 mod loki_input;
 mod membership_churn;
 mod metric_curves;
+mod moved_targets;
 mod node_logs;
 mod offered_metrics;
 mod one_view;

@@ -64,6 +64,42 @@ fn write_with_mode(path: &Path, content: &str, mode: u32) {
 }
 
 #[tokio::test]
+async fn senders_whose_tenants_are_merged_are_listed() {
+    let _guard = shared().await;
+    let setup = Setup { extra: "local_view: {}\n".into(), ..Setup::default() };
+    let _gateway = setup.start();
+    for tenant in ["shop", "shop", "bank"] {
+        assert_eq!(post(&setup, "/v1/logs", &[("x-scope-orgid", tenant)]), 200);
+    }
+    let problem = wait_for_problem(&setup, "tenants_merged", "receive.otlp").to_string();
+    assert!(problem.contains("shop") && problem.contains("bank"), "{problem}");
+}
+
+#[tokio::test]
+async fn a_deleted_newest_segment_is_listed_and_its_records_are_counted() {
+    let _guard = shared().await;
+    let setup = Setup::default().loki("logs", Some(free_address()), "");
+    let gateway = setup.start();
+    let line = json!({ "resourceLogs": [{ "scopeLogs": [{ "logRecords": [{ "body": { "stringValue": "a" } }] }] }] });
+    let store_line = || {
+        let headers = [("content-type", "application/json")];
+        let response = http::request(setup.otlp_http, "POST", "/v1/logs", &headers, line.to_string().as_bytes());
+        assert_eq!(response.unwrap().status, 200);
+    };
+    // Each start begins a segment.
+    assert!(gateway.terminate().0.success());
+    let gateway = setup.start();
+    store_line();
+    assert!(gateway.terminate().0.success());
+
+    let files = fs::read_dir(setup.storage.join("logs")).unwrap().map(|entry| entry.unwrap().path());
+    fs::remove_file(files.filter(|path| path.extension().is_some_and(|it| it == "seg")).max().unwrap()).unwrap();
+    let gateway = setup.start();
+    wait_for_problem(&setup, "wal_damaged", "logs");
+    eventually("the line counts as damaged", TIMEOUT, || gateway.destination("loki", "logs").damaged == 1);
+}
+
+#[tokio::test]
 async fn a_refused_sender_is_listed_by_the_api_and_the_commands_and_the_gateway_stays_ready() {
     let _guard = shared().await;
     let setup = Setup { extra: "local_view: {}\n".into(), ..Setup::default() };

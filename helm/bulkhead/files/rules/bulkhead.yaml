@@ -201,7 +201,7 @@ groups:
               or (bulkhead_dropped_records_total > 0 unless last_over_time(bulkhead_dropped_records_total[1h] offset 10m))
             )
             unless last_over_time(bulkhead_dropped_records_total[10m]) == last_over_time(bulkhead_process_dropped_records_total[10m])
-            unless last_over_time(bulkhead_dropped_records_total{rule=~"intake_off|series_not_otlp|write_relabel|native_histograms_off|not_newer"}[10m])
+            unless last_over_time(bulkhead_dropped_records_total{rule=~"intake_off|series_not_otlp|write_relabel|native_histograms_off|not_newer|repeated_after_crash"}[10m])
           )
         labels: { severity: warning }
         annotations:

@@ -17,11 +17,12 @@ from testkit.checks import Failed, expect
 from trial import Trial, scenario
 
 VALUES = [Path(__file__).parents[1] / f"alloy-{name}.values.yaml" for name in ("gateway", "collector")]
+PROMETHEUS = "prometheus-and-grafana-kub-prometheus"
 # The Services that the values name, with the port of each and that of pods/recorder.py.
 BACKENDS = {
     "loki-gateway": (80, 8080),
     "mimir-gateway": (80, 8080),
-    "prometheus-and-grafana-kub-prometheus": (9090, 8080),
+    PROMETHEUS: (9090, 8080),
     "pyroscope": (4040, 8080),
     "tempo-distributor": (4317, 4317),
 }
@@ -33,11 +34,15 @@ REPORTED = {
 SECONDS = 150
 
 
+def create_service(trial: Trial, name: str, pod: str) -> None:
+    port, target = BACKENDS[name]
+    trial.create("Service", name, spec={"selector": {"app": pod}, "ports": [{"port": port, "targetPort": target}]})
+
+
 def create_services(trial: Trial, pod: str) -> None:
     """Leads the Services of all backends to one pod, and starts the target that the values name."""
-    for name, (port, target) in BACKENDS.items():
-        ports = [{"port": port, "targetPort": target}]
-        trial.create("Service", name, spec={"selector": {"app": pod}, "ports": ports})
+    for name in BACKENDS:
+        create_service(trial, name, pod)
     trial.create_pod("histograms", trial.container("main", "instrumented.py"))
     trial.create("Service", "histograms", spec={"selector": {"app": "histograms"}, "ports": [{"port": 8080}]})
 
@@ -118,15 +123,16 @@ def convert(trial: Trial) -> tuple[Path, str]:
     return values, report.read_text()
 
 
-def install(trial: Trial, values: Path, *more: str) -> Release:
+def install(trial: Trial, values: Path, *more: str, has_own_prometheus: bool = False) -> Release:
     """Installs converted values, with the settings that the test cluster needs and `more`."""
     release = Release(trial)
     release.uninstall_at_the_end()
     settings = [f"global.imageRegistry={trial.settings.registry}", *more]
     settings += [f"{name}.resources.requests.cpu=100m" for name in ("gateway", "collector")]
     settings += [f"monitoring.interval={INTERVAL}"]
-    settings += [f"gateway.config.send.remote_write.alerts.url={trial.alerts.only_receive()}"]
-    settings += ["gateway.config.send.remote_write.alerts.native_histograms=false"]
+    if not has_own_prometheus:
+        settings += [f"gateway.config.send.remote_write.alerts.url={trial.alerts.only_receive()}"]
+        settings += ["gateway.config.send.remote_write.alerts.native_histograms=false"]
     release.helm("install", CHART, f"--values={values}", f"--set={','.join(settings)}", "--wait", TIMEOUT)
     release.wait_for_replicas(2)
     return release

@@ -1,10 +1,12 @@
-"""The API server is away, or a node is lost."""
+"""The API server is away, a node is lost, or one of two backends stays down."""
 
 import json
 import time
+from urllib.parse import urlsplit
 
 import network
 import teams
+from alerts import OF_OUTAGE
 from kube import wait_for
 from release import TIMEOUT, Release
 from testkit.net import Json
@@ -16,6 +18,8 @@ from scenarios import converted
 COLLECTORS = "daemonset/bulkhead-collector"
 OUTAGE_SECONDS = 180
 LOST_SECONDS_MAX = 2
+TARGETS = 12
+VOLUME_MIB = 64
 
 
 @scenario(alone=True)
@@ -73,7 +77,9 @@ def write_during_outage(trial: Trial, values: Json) -> tuple[Backend, Release, W
 @scenario()
 def lost_node(trial: Trial) -> None:
     """The replicas count a node that disappears with a backlog, and name it also after their own restart."""
-    _, release, writer = write_during_outage(trial, teams.values())
+    values = teams.values()
+    values["collector"]["sendThroughGateway"] = False
+    _, release, writer = write_during_outage(trial, values)
 
     def has_reported_backlog() -> bool:
         fleets = [release.api(pod, "/api/v1/fleet")["nodes"] for pod in release.pods()]
@@ -100,9 +106,8 @@ def lost_node(trial: Trial) -> None:
 
 @scenario()
 def through_gateway(trial: Trial) -> None:
-    """With `sendThroughGateway`, a node's lines survive the node, with their labels and their tenant."""
+    """By default, a node's lines survive the node, with their labels and their tenant."""
     values = teams.values()
-    values["collector"]["sendThroughGateway"] = True
     values["collector"]["config"]["logs"] = {"pods": {"labels": ["namespace", "pod"]}}
     backend, release, writer = write_during_outage(trial, values)
     certificate = trial.get("Secret", "bulkhead-edge")["data"]
@@ -110,8 +115,7 @@ def through_gateway(trial: Trial) -> None:
     release.wait_for_replicas(2)
     trial.kubectl("rollout", "status", COLLECTORS, TIMEOUT)
     trial.check(trial.get("Secret", "bulkhead-edge")["data"] == certificate, "an upgrade has changed the certificate")
-    # A replica cannot know that the collectors have the same stages.
-    release.check_log(expected_warning="hides nothing in the records of `receive.edge`")
+    release.check_log()
     release.check_log("collector")
     written = writer.stop()
 
@@ -134,13 +138,13 @@ def through_gateway(trial: Trial) -> None:
 
 @scenario(alone=True)
 def converted_node_loss(trial: Trial) -> None:
-    """With converted values and one more setting, a node that is lost in a long outage costs only its last lines."""
+    """With converted values, a node that is lost in a long outage costs only its last lines."""
     trial.require_local("it kills processes and deletes files on a node")
     values, _ = converted.convert(trial)
     trial.create_namespace("monitoring", level="privileged")
     backend = Backend(trial, is_up=False)
     converted.create_services(trial, "backend")
-    release = converted.install(trial, values, "collector.sendThroughGateway=true")
+    release = converted.install(trial, values)
     started, writer = time.monotonic(), Writer(trial, "writer")
 
     def is_long() -> bool:
@@ -160,3 +164,51 @@ def converted_node_loss(trial: Trial) -> None:
     missing, repeated = len(set(written) - set(arrived)), len(arrived) - len(set(arrived))
     trial.notes.append(f"{missing} of {len(written)} lines were lost, or {missing / lines_per_second:.1f} s")
     trial.check(not repeated, f"{repeated} lines have arrived twice")
+
+
+def route_to_prometheus(trial: Trial, service: str) -> None:
+    """Leads a Service to the real Prometheus that also evaluates the alerts."""
+    url = urlsplit(trial.alerts.only_receive())
+    trial.create("Service", service, spec={"ports": [{"port": converted.BACKENDS[service][0]}]})
+    trial.create("Endpoints", service, subsets=[{"addresses": [{"ip": url.hostname}], "ports": [{"port": url.port}]}])
+
+
+def create_numbered_targets(trial: Trial) -> None:
+    trial.create_pod("numbered", trial.container("main", "numbered_target.py"))
+    service = {"selector": {"app": "numbered"}, "ports": [{"name": "web", "port": 8080}]}
+    trial.create("Service", "numbered", {"labels": {"app": "numbered"}}, spec=service)
+    own_label = [{"sourceLabels": ["__metrics_path__"], "targetLabel": "path"}]
+    endpoints = [{"port": "web", "path": f"/{n}", "interval": "1s", "relabelings": own_label} for n in range(TARGETS)]
+    selector = {"matchLabels": {"app": "numbered"}}
+    trial.create("ServiceMonitor", "numbered", spec={"selector": selector, "endpoints": endpoints})
+
+
+@scenario(alone=True)
+def converted_backend_outage(trial: Trial) -> None:
+    """With converted values, Mimir stays down until its backlog has filled the volumes. Prometheus misses no scrape."""
+    trial.require_local("the values name the namespace monitoring")
+    values, _ = converted.convert(trial)
+    trial.create_namespace("monitoring", level="privileged")
+    Backend(trial)
+    route_to_prometheus(trial, converted.PROMETHEUS)
+    for name in converted.BACKENDS.keys() - {converted.PROMETHEUS}:
+        converted.create_service(trial, name, "absent" if name == "mimir-gateway" else "backend")
+    release = converted.install(trial, values, f"gateway.storage.size={VOLUME_MIB}Mi", has_own_prometheus=True)
+    trial.alerts.allow(*OF_OUTAGE, "QueueFilling", "QueueNearlyFull", "CollectionIncomplete")
+    create_numbered_targets(trial)
+
+    def has_outgrown_volume(pod: str) -> bool:
+        return release.metric(pod, "bulkhead_wal_written_bytes_total", "metrics") > 1.5 * (VOLUME_MIB << 20)
+
+    wait_for("more than the volumes hold", lambda: all(map(has_outgrown_volume, release.pods())), 900)
+    trial.alerts.require("DataDropped", rule="wal_full")
+    stored = trial.alerts.prometheus.query("scrape_number[1h]")
+    numbers = [{int(value) for _, value in series["values"]} for series in stored]
+    total, missing = sum(map(max, numbers)), sum(max(own) - len(own) for own in numbers)
+    trial.check(len(numbers) == TARGETS and not missing, f"{missing} scrapes of {len(numbers)} targets are missing")
+
+    for pod in release.pods():
+        given_up = release.metric(pod, "bulkhead_destination_dropped_records_total", "/mimir", "wal_full")
+        trial.check(given_up > 0, f"{pod} has given up nothing for Mimir")
+        trial.check(not release.metric(pod, "bulkhead_dropped_records_total", "scrape_full"), f"{pod} skipped scrapes")
+    trial.notes.append(f"Prometheus has {total - missing} of {total} scrapes")

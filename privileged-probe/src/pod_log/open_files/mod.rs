@@ -120,7 +120,7 @@ pub(super) struct OpenFiles {
     next_number: u32,
     /// The number of scans so far. A container's file is read only once this exceeds its `scan`.
     scans: u64,
-    /// Whether a file of the last scan was rotated before it could be opened.
+    /// Whether names have changed since the last scan.
     is_scan_stale: bool,
     /// The number of files that were opened so far, which gives each its `order`.
     opened: u64,

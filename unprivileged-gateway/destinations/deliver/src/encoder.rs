@@ -95,4 +95,6 @@ pub(crate) enum Remedy {
     /// The records are sent again without a part that the backend does not support.
     Reduced,
     Slower(Throttle),
+    /// The backend has too many streams. The records are sent again later, unless too many streams wait already.
+    Later(Throttle),
 }

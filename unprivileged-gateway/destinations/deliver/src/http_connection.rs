@@ -110,7 +110,7 @@ impl HttpConnection {
 
     /// Writes the text that users see for a response other than a plain success, with secrets masked.
     fn explain(&self, response: &mut Response, url: &str, tenant: &str, authorization: Option<&Authorization>) {
-        if !response.is_plain_success() {
+        if !response.is_plain_success() || response.is_warning {
             response.describe(url, &self.credentials.mask(&self.url, authorization));
         }
         let is_forbidden =

@@ -71,8 +71,8 @@ pub(crate) enum Form {
     Series(Protocol, Arc<[TargetPart]>),
 }
 
-/// Loki reports limits only for the last stream of a push. These are the busy streams before it, by [`source_of`].
-/// They must be sent again if Loki turns out to limit them.
+/// Loki reports limits only for the last stream of a push. These are the busy or new streams before it, by
+/// [`source_of`]. They must be sent again if Loki turns out to limit them.
 #[derive(Debug, Default)]
 pub(crate) struct Unconfirmed {
     /// These were encoded before any rate limit was known.

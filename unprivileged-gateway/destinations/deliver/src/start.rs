@@ -21,7 +21,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use store::Ledger;
-use store::backlog::Backlog;
+use store::backlog::{Backlog, BacklogSettings};
 use store::budget::Budget;
 use store::offers::Offers;
 use store::quarantine::ItemFormat;
@@ -223,7 +223,7 @@ impl DeliverySettings {
             recipient: self.recipient.clone(),
             router: router.map(Arc::new),
             repeats: repeats.map(Arc::new),
-            backlog: Backlog::new(store, ledger.clone(), to.common().on_quarantine_full, stop.clone()),
+            backlog: Backlog::new(store, ledger.clone(), BacklogSettings::of(to, &self.files), stop.clone()),
             ledger,
             stop,
             files: self.files.clone(),

@@ -6,7 +6,7 @@
 use api::DroppedByRule;
 use model::signal::Signal;
 use std::collections::BTreeMap;
-use store::{AT_MOST, MAX_AGE, QUARANTINE_FULL, Role};
+use store::{AT_MOST, MAX_AGE, QUARANTINE_FULL, Role, WAL_FULL};
 use telemetry::{
     Condition, DestinationState, DestinationStatus, FailingTenant, Refusal, Rejection, Suspects, is_recent,
 };
@@ -28,7 +28,7 @@ pub(super) fn summary(status: &DestinationStatus, now_ms: u64) -> String {
     parts.join("; ")
 }
 
-/// Counts the records that were dropped by `at_most`, `max_age` or a full quarantine instead of being delivered.
+/// Counts the records that were dropped by `at_most`, `max_age`, a full WAL or a full quarantine.
 pub(super) fn given_up(status: &DestinationStatus) -> u64 {
     dropped_by(status).iter().filter(|dropped| dropped.is_loss).map(|dropped| dropped.records).sum()
 }
@@ -36,7 +36,7 @@ pub(super) fn given_up(status: &DestinationStatus) -> u64 {
 pub(super) fn dropped_by(status: &DestinationStatus) -> Vec<DroppedByRule> {
     let mut sums: BTreeMap<(&String, bool), u64> = BTreeMap::new();
     for ledger in &status.ledgers {
-        let is_loss = |rule: &str| [AT_MOST, MAX_AGE, QUARANTINE_FULL].contains(&rule);
+        let is_loss = |rule: &str| [AT_MOST, MAX_AGE, WAL_FULL, QUARANTINE_FULL].contains(&rule);
         let own = ledger.dropped.iter().map(|(rule, records)| ((rule, is_loss(rule)), records));
         let stages = ledger.processed.iter().map(|(stage, records)| ((stage, false), records));
         for (key, n) in own.chain(stages).filter(|(_, records)| **records > 0) {
@@ -184,10 +184,15 @@ pub(super) fn age(seconds: f64) -> String {
     }
 }
 
+/// Separates a backend's text from the advice that the gateway has appended to it, if any.
+pub(super) fn split_advice(text: &str) -> (&str, &str) {
+    text.split_at(text.rfind(" (to end this, ").unwrap_or(text.len()))
+}
+
 /// Shortens a backend's text, but not the advice after it.
 fn truncate(text: &str) -> String {
     let line = text.lines().next().unwrap_or_default();
-    let (quoted, advice) = line.split_at(line.rfind(" (to end this, ").unwrap_or(line.len()));
+    let (quoted, advice) = split_advice(line);
     match quoted.floor_char_boundary(TEXT_BYTES_MAX) {
         end if end < quoted.len() => format!("{}…{advice}", &quoted[..end]),
         _ => line.to_owned(),

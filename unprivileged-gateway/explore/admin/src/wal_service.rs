@@ -11,7 +11,7 @@ use deliver::replay::quarantine::replay;
 use deliver::replay::retained::{self, TimeRange};
 use http::StatusCode;
 use model::signal::Signal;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use store::operations::{FORGET_RULE, ForgetError, ReadError, listed, signal_of};
 use store::process::Stages;
 use store::quarantine::{Selection, preview_purge};
@@ -19,9 +19,6 @@ use store::{Releases, Storage, Store};
 use telemetry::{Suspects, Telemetry};
 use wal::DestinationId;
 use wal::inspect::LogView;
-
-/// Allows one replay or purge at a time, because two concurrent replays would send every item twice.
-type ReplayLock = Mutex<()>;
 
 fn failed(e: ReadError) -> ApiError {
     ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, e.to_string())
@@ -31,12 +28,11 @@ pub struct StoreAdmin {
     storage: Storage,
     config: Arc<ArcSwap<Config>>,
     telemetry: Telemetry,
-    replaying: ReplayLock,
 }
 
 impl StoreAdmin {
     pub fn new(storage: Storage, config: Arc<ArcSwap<Config>>, telemetry: Telemetry) -> StoreAdmin {
-        StoreAdmin { storage, config, telemetry, replaying: ReplayLock::default() }
+        StoreAdmin { storage, config, telemetry }
     }
 
     /// Applies pending renames first, because a request may arrive before the store has applied `was` to the
@@ -46,9 +42,10 @@ impl StoreAdmin {
         self.storage.store.quarantine_view().map_err(|e| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, e.to_string()))
     }
 
-    fn lock_replay(&self) -> Result<MutexGuard<'_, ()>, ApiError> {
+    /// Allows one replay or purge at a time, because two concurrent replays would send every item twice.
+    fn lock_replay(&self) -> Result<parking_lot::MutexGuard<'_, ()>, ApiError> {
         let busy = "a replay or a purge is in progress; wait until it has finished";
-        self.replaying.try_lock().map_err(|_| ApiError::new(StatusCode::CONFLICT, busy))
+        self.storage.store.quarantine().lock_for_resolving().ok_or_else(|| ApiError::new(StatusCode::CONFLICT, busy))
     }
 }
 

@@ -271,7 +271,7 @@ deserializable!(
         /// The label sets of the streams that the destination rate-limits.
         pub limited: Vec<String>,
         pub failing_tenants: Vec<FailingTenant>,
-        /// The number of records that `at_most`, `max_age` or `on_quarantine_full: drop` deleted.
+        /// The number of records that `at_most`, `max_age`, a full WAL or a full quarantine deleted.
         pub given_up: u64,
         /// The parts of `dropped`.
         pub dropped_by: Vec<DroppedByRule>,

@@ -127,6 +127,10 @@ pub struct IntakeMetadata {
     /// Set if a rule reads the pod of an OTLP request, and the gateway did not know all of it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub missing: Option<MissingMetadata>,
+    /// A resource attribute for which the sending pod has stated another value than Kubernetes has, so that it must not
+    /// choose a tenant. [`crate::pod_metadata::NAMESPACE_ATTRIBUTE`] stands for all attributes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disputed: Option<String>,
     /// The rules under which the destinations of a member that has left passed this frame, as JSON. They are omitted if
     /// the rest leaves no room for them.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -155,6 +159,9 @@ pub struct ClockMark {
     pub offset: i64,
     /// The offset for the entries of a journal, and for lines that were received before the last step.
     pub earlier_offset: i64,
+    /// Whether the clock was probably wrong, so that the time of receipt must not judge the times of the records.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_doubted: bool,
 }
 
 impl IntakeMetadata {
@@ -284,7 +291,10 @@ pub fn header_with_hidden(kind: FrameKind, intake_meta: &IntakeMetadata, hidden:
     let [source, tenant] = [&intake_meta.source, &intake_meta.tenant].map(|name| floor_char(name, PEER_BYTES_MAX));
     let released = intake_meta.released.as_deref().map(|name| floor_char(name, PEER_BYTES_MAX));
     let released_bytes = released.map_or(0, |name| 2 * PAIR_OVERHEAD_BYTES + name.len());
-    let names_bytes = 2 * PAIR_OVERHEAD_BYTES + peer.len() + source.len() + tenant.len() + released_bytes;
+    let disputed = intake_meta.disputed.as_deref().map(|name| floor_char(name, PEER_BYTES_MAX));
+    let disputed_bytes = disputed.map_or(0, |name| 2 * PAIR_OVERHEAD_BYTES + name.len());
+    let names_bytes =
+        2 * PAIR_OVERHEAD_BYTES + peer.len() + source.len() + tenant.len() + released_bytes + disputed_bytes;
     let senders = &intake_meta.senders[..intake_meta.senders.len().min(SENDERS_MAX)];
     let resident_kib = &intake_meta.resident_kib[..intake_meta.resident_kib.len().min(SENDERS_MAX)];
     let numbers = senders.len() + resident_kib.len() + usize::from(intake_meta.connection.is_some());
@@ -332,6 +342,7 @@ pub fn header_with_hidden(kind: FrameKind, intake_meta: &IntakeMetadata, hidden:
         senders,
         resident_kib,
         missing,
+        disputed,
         rules,
         sent,
         clock,
@@ -392,6 +403,8 @@ struct EncodedMetadata<'a> {
     resident_kib: &'a [(u32, u32)],
     #[serde(skip_serializing_if = "Option::is_none")]
     missing: Option<MissingMetadata>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    disputed: Option<&'a str>,
     #[serde(skip_serializing_if = "str::is_empty")]
     rules: &'a str,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
@@ -532,6 +545,7 @@ mod tests {
                 IntakeMetadata {
                     counted: if digest.is_some() { Counted::ALL } else { Counted::default() },
                     released: connection.map(|_| source.clone()),
+                    disputed: connection.map(|_| source.clone()),
                     missing: digest.map(|_| MissingMetadata { names: promoted.clone(), lacks_objects: true }),
                     rules: if digest.is_some() { r#"{"loki/main":{}}"#.to_owned() } else { String::new() },
                     sent: Vec::from_iter(digest.map(|_| (source.clone(), vec![7, u32::MAX]))),
@@ -543,7 +557,12 @@ mod tests {
                     labels,
                     digest,
                     promoted,
-                    clock: connection.map(|boot| ClockMark { boot, offset: i64::MIN, earlier_offset: i64::MAX }),
+                    clock: connection.map(|boot| ClockMark {
+                        boot,
+                        offset: i64::MIN,
+                        earlier_offset: i64::MAX,
+                        is_doubted: true,
+                    }),
                     hidden: digest.map(|_| vec![0, u32::MAX]),
                     received_at,
                     peer,

@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
+pub const NAMESPACE_ATTRIBUTE: &str = "k8s.namespace.name";
+
 /// The attributes that OTLP resources of a known pod get, in the order in which they are written.
 pub const BUILT_IN: [&str; 10] = [
     "k8s.namespace.name",

@@ -44,7 +44,6 @@ struct Inner {
     cluster: Cluster,
     orphans: OrphanedLogs,
     path: String,
-    max_bytes: u64,
     phase: AtomicU8,
     /// Whether the WALs of all signals were full at the last check.
     is_full: AtomicBool,
@@ -66,7 +65,6 @@ impl Status {
             cluster,
             orphans,
             path: config.storage.path.display().to_string(),
-            max_bytes: config.storage.max,
             phase: AtomicU8::new(Phase::Starting as u8),
             is_full: AtomicBool::default(),
         }))
@@ -130,7 +128,7 @@ impl StatusSource for Status {
         let processed = store.processed();
         StatusSnapshot {
             ready: self.ready(&logs),
-            storage: StorageStatus { path: self.0.path.clone(), max_bytes: self.0.max_bytes, state },
+            storage: StorageStatus { path: self.0.path.clone(), max_bytes: self.0.store.space().max(), state },
             memory: MemoryStatus {
                 budget_bytes: self.0.budget.limit(),
                 used_bytes: self.0.budget.used(),

@@ -15,7 +15,9 @@ use model::attributes::ResourceAttributes;
 use model::edit::{EditError, FieldEdit, all, last};
 use model::envelope::IntakeMetadata;
 use model::labels::NAME;
+use model::metric_names::label;
 use model::pattern::Budget;
+use model::pod_metadata::NAMESPACE_ATTRIBUTE;
 use model::proto::otlp::request;
 use model::proto::remote_write::{metric_metadata, write_request};
 use model::signal::Signal;
@@ -41,7 +43,8 @@ pub struct RouteSettings {
     pub tenant_fields: Vec<String>,
     /// The tenant of all other records. It is empty if the destination does not choose tenants.
     pub default_tenant: String,
-    /// The tenant of the records whose tenant depends on a pod that was unknown. It may be empty.
+    /// The tenant of the records whose tenant depends on a pod that was unknown, or on what a pod has wrongly stated
+    /// about itself.
     pub undecided_tenant: String,
 }
 
@@ -125,7 +128,9 @@ pub struct Route {
 enum IfUnknown {
     /// Returns `None`.
     GiveUp,
-    /// Chooses the undecided tenant if there is one, and otherwise skips the rule or the field.
+    /// Skips the rule or the field.
+    Skip,
+    /// Chooses the undecided tenant.
     Decide,
 }
 
@@ -247,23 +252,25 @@ impl Route {
         if !self.wants(record) {
             return Target::Unwanted;
         }
-        let (if_unknown, fallback) = match self.tenant_for_lost_fields(frame) {
-            Some(tenant) => (IfUnknown::GiveUp, tenant),
-            None => (IfUnknown::Decide, self.default_tenant.as_str()),
+        let undecided = self.undecided_tenant.as_str();
+        let (tenant, fallback) = match frame.sent_as {
+            // A record that is read back from a request to a backend may have lost the fields that choose its tenant.
+            Some(tenant) if !tenant.is_empty() && !self.default_tenant.is_empty() => {
+                (self.tenant(record, IfUnknown::GiveUp), tenant)
+            }
+            Some(_) => (self.tenant(record, IfUnknown::Skip), undecided),
+            None if frame.disputed.is_some_and(|name| self.chooses_tenant_by(name)) => {
+                (self.tenant(&WholeFrame(frame), IfUnknown::GiveUp), undecided)
+            }
+            None => (self.tenant(record, IfUnknown::Decide), undecided),
         };
-        self.tenant(record, if_unknown).unwrap_or_else(|| Target::Tenant(fallback.to_owned()))
+        tenant.unwrap_or_else(|| Target::Tenant(fallback.to_owned()))
     }
 
-    /// A record that is read back from a request to a backend may have lost the fields that choose its tenant.
-    /// Returns the tenant that it then gets, or `None` if it is treated like any other record.
-    fn tenant_for_lost_fields<'a>(&'a self, frame: FrameFields<'a>) -> Option<&'a str> {
-        let tenant_of_request = frame.sent_as?;
-        let chooses_tenants = !self.default_tenant.is_empty();
-        if chooses_tenants && !tenant_of_request.is_empty() {
-            return Some(tenant_of_request);
-        }
-        // The undecided tenant is only for unknown pods, so a field that the request has lost gives the default.
-        if self.undecided_tenant.is_empty() { None } else { Some(self.default_tenant.as_str()) }
+    #[cold]
+    fn chooses_tenant_by(&self, disputed: &str) -> bool {
+        let is_disputed = |key: &String| disputed == NAMESPACE_ATTRIBUTE || label(key) == label(disputed);
+        self.tenant_keys().iter().any(is_disputed)
     }
 
     /// Chooses a tenant by the rules, then by the fields, and else the default one.
@@ -271,7 +278,7 @@ impl Route {
         let gives_up = if_unknown == IfUnknown::GiveUp;
         let arena = Arena::default();
         // In a strict draft, the metadata of an unknown pod reads as `Fault::Unknown` instead of as empty.
-        let is_strict = !gives_up && !self.undecided_tenant.is_empty();
+        let is_strict = if_unknown == IfUnknown::Decide;
         let draft = if is_strict { Draft::strict(record, &arena) } else { Draft::new(record, &arena) };
 
         for (condition, name) in &self.tenant_rules {

@@ -195,7 +195,8 @@ pub struct OtlpDestination {
     /// set, the header is omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<Tenant>,
-    /// Also send scraped series, and series received through remote write, as OTLP metrics.
+    /// Also send scraped series, and series received through remote write, as OTLP metrics. It is `true` by
+    /// default if the gateway has such series, and no other kind of destination takes them.
     #[serde(default)]
     pub series: bool,
     /// The compression of request bodies. `none` uses the least CPU and the most bandwidth.
@@ -316,7 +317,7 @@ pub struct Common {
     #[serde(default)]
     pub on_remove: OnRemove,
     /// The maximum size of the backlog across all signals, at least 4MiB. Above it, the oldest records are dropped and
-    /// counted. If not set, the backlog can fill the WAL.
+    /// counted. If not set, the backlog can grow until `on_wal_full` applies.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "unit::size_if_set")]
     #[schemars(with = "Option<SizeText>")]
     pub at_most: Option<u64>,
@@ -335,10 +336,15 @@ pub struct Common {
     #[serde(default, skip_serializing_if = "Option::is_none", with = "unit::duration_if_set")]
     #[schemars(with = "Option<DurationText>")]
     pub fresh_first: Option<Duration>,
-    /// What happens to rejected records while the quarantine is full. `wait` pauses delivery until there is space.
-    /// `drop` drops and counts them.
+    /// What happens when the backlog fills the WAL while the destination fails. `drop_confirmed` drops and counts the
+    /// oldest records that another backend has confirmed. `wait` keeps all, so that the WAL refuses new records.
+    #[serde(default, skip_serializing_if = "OnWalFull::is_default")]
+    #[schemars(extend("default" = "drop_confirmed"))]
+    pub on_wal_full: OnWalFull,
+    /// What happens when rejected records fill the quarantine. `drop_oldest` drops and counts the oldest of them, also
+    /// when a backlog needs their space. `drop` drops the new ones instead, and `wait` pauses delivery.
     #[serde(default, skip_serializing_if = "OnQuarantineFull::is_default")]
-    #[schemars(extend("default" = "wait"))]
+    #[schemars(extend("default" = "drop_oldest"))]
     pub on_quarantine_full: OnQuarantineFull,
 }
 
@@ -371,6 +377,7 @@ impl Default for Common {
             max_age: None,
             max_rate: None,
             fresh_first: None,
+            on_wal_full: OnWalFull::default(),
             on_quarantine_full: OnQuarantineFull::default(),
             success_texts: Vec::new(),
         }
@@ -405,19 +412,36 @@ pub enum OnRemove {
     Discard,
 }
 
-/// What happens to records that a backend rejects while the quarantine is full.
+/// What happens when the backlog of a failing destination fills the WAL.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "snake_case")]
+#[schemars(inline)]
+pub enum OnWalFull {
+    #[default]
+    DropConfirmed,
+    Wait,
+}
+
+impl OnWalFull {
+    pub(crate) fn is_default(&self) -> bool {
+        *self == OnWalFull::default()
+    }
+}
+
+/// What happens when the records that a backend rejects fill the quarantine.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
 #[schemars(inline)]
 pub enum OnQuarantineFull {
     #[default]
+    DropOldest,
     Wait,
     Drop,
 }
 
 impl OnQuarantineFull {
     pub(crate) fn is_default(&self) -> bool {
-        *self == OnQuarantineFull::Wait
+        *self == OnQuarantineFull::default()
     }
 }
 

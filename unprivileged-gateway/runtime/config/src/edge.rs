@@ -1,7 +1,7 @@
 //! Settings of `send.edge` and `receive.edge`: QUIC between gateways, with certificates on both sides.
 
 use crate::HoldBack;
-use crate::destination::{Common, DestinationTls, OnQuarantineFull, OnRemove, StartAt};
+use crate::destination::{Common, DestinationTls, OnQuarantineFull, OnRemove, OnWalFull, StartAt};
 use crate::server::ServerTls;
 use crate::unit::{self, AddressText, DurationText, PathText, SizeText};
 use crate::{ClientTls, Conditions, Route};
@@ -208,10 +208,15 @@ struct EdgeForm {
     #[serde(default, skip_serializing_if = "Option::is_none", with = "unit::duration_if_set")]
     #[schemars(with = "Option<DurationText>")]
     fresh_first: Option<Duration>,
-    /// What happens to rejected records while the quarantine is full. `wait` pauses delivery until there is space.
-    /// `drop` drops and counts them.
+    /// What happens when the backlog fills the WAL while the destination fails. `drop_confirmed` drops and counts the
+    /// oldest records that another backend has confirmed. `wait` keeps all, so that the WAL refuses new records.
+    #[serde(default, skip_serializing_if = "OnWalFull::is_default")]
+    #[schemars(extend("default" = "drop_confirmed"))]
+    on_wal_full: OnWalFull,
+    /// What happens when rejected records fill the quarantine. `drop_oldest` drops and counts the oldest of them, also
+    /// when a backlog needs their space. `drop` drops the new ones instead, and `wait` pauses delivery.
     #[serde(default, skip_serializing_if = "OnQuarantineFull::is_default")]
-    #[schemars(extend("default" = "wait"))]
+    #[schemars(extend("default" = "drop_oldest"))]
     on_quarantine_full: OnQuarantineFull,
 }
 
@@ -239,6 +244,7 @@ impl From<EdgeForm> for EdgeDestination {
             max_age: form.max_age,
             max_rate: form.max_rate,
             fresh_first: form.fresh_first,
+            on_wal_full: form.on_wal_full,
             on_quarantine_full: form.on_quarantine_full,
             ..Common::default()
         };
@@ -282,6 +288,7 @@ impl From<EdgeDestination> for EdgeForm {
             max_age: common.max_age,
             max_rate: common.max_rate,
             fresh_first: common.fresh_first,
+            on_wal_full: common.on_wal_full,
             on_quarantine_full: common.on_quarantine_full,
         }
     }

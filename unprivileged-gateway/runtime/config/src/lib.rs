@@ -62,6 +62,7 @@ pub mod secret;
 mod secret_mask;
 mod secret_places;
 mod section;
+mod series_defaults;
 pub mod server;
 mod size_limit;
 pub mod slow_file;
@@ -83,6 +84,7 @@ mod yaml_tree;
 pub mod yaml_writer;
 
 pub use azure::{AzureAd, AzureApplication, AzureCloud, AzureIdentity, ManagedIdentity, WorkloadIdentity};
+pub use check::STORAGE_BYTES_MIN;
 pub use cluster::{Advertise, CLUSTER_PORT, Cluster, HAND_OVER_PORT, Seed, SeedKind, Transport};
 pub use conditions::{Condition, Conditions};
 pub use connection::{ClientTls, IpFamily, ProxyChoice, Route, TlsVersion, split_dns_target};
@@ -90,8 +92,8 @@ pub use container_rules::ContainerRules;
 pub use credential::{Credential, CredentialSecret};
 pub use derived_stages::{StageMetric, StageSum};
 pub use destination::{
-    Common, Compression, DestinationTls, LineFormat, Loki, LokiLimits, OnQuarantineFull, OnRemove, OtlpDestination,
-    OtlpLimits, Protocol, Pyroscope, PyroscopeLimits, StartAt, served_signals,
+    Common, Compression, DestinationTls, LineFormat, Loki, LokiLimits, OnQuarantineFull, OnRemove, OnWalFull,
+    OtlpDestination, OtlpLimits, Protocol, Pyroscope, PyroscopeLimits, StartAt, served_signals,
 };
 pub use destination_kind::{DestinationKind, DestinationRef, DestinationSettings, Destinations};
 pub use edge::{Congestion, EDGE_PORT, EdgeDestination, EdgeJoin, EdgeReceiver, EdgeTransport};
@@ -241,8 +243,9 @@ pub struct Node {
     #[serde(with = "unit::duration", skip_serializing_if = "is_default_delay")]
     #[schemars(with = "DurationText", extend("default" = "1s"))]
     pub max_delay: Duration,
-    /// For how long after a boot logs and scrapes wait until the clock is set, from 10s to 1d. They then get their true
-    /// times (docs/guides/storage.md#a-wrong-clock). By default nothing waits, and no time is corrected.
+    /// For how long after a boot logs and metrics wait until the clock is set, from 10s to 1d. They then get their true
+    /// times (docs/guides/storage.md#a-wrong-clock). By default they wait for 10m, and only if the clock is evidently
+    /// behind.
     #[serde(with = "unit::duration_if_set", skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<DurationText>")]
     pub wait_for_clock: Option<Duration>,
@@ -288,7 +291,8 @@ pub struct Storage {
     /// with many senders.
     pub shards: u16,
     /// How long to keep records after delivery, as a map from `logs`, `traces`, `metrics` or `profiles` to a duration.
-    /// They are deleted earlier if the space is needed. If not set, delivered records are not retained.
+    /// They are deleted earlier if the space is needed. By default, only the logs and spans that a
+    /// destination holds back are retained, for 6h, and the spans of `tail_sampling`, for its `late_window`.
     #[serde(with = "unit::durations", skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(with = "BTreeMap<Signal, DurationText>")]
     pub retain: BTreeMap<Signal, Duration>,
@@ -431,6 +435,13 @@ impl Receive {
         let otlp = otlp.iter().map(Otlp::receiver);
         let loki = loki.iter().map(LokiReceiver::receiver);
         otlp.chain(remote_write.iter().map(RemoteWriteReceiver::receiver)).chain(loki).collect()
+    }
+
+    fn tenant_headers(&mut self) -> impl Iterator<Item = &mut Option<String>> {
+        let Receive { otlp, remote_write, loki, syslog: _, edge: _ } = self;
+        let otlp = otlp.iter_mut().map(|it| &mut it.tenant_header);
+        let remote_write = remote_write.iter_mut().map(|it| &mut it.tenant_header);
+        otlp.chain(remote_write).chain(loki.iter_mut().map(|it| &mut it.tenant_header))
     }
 
     /// The section and the `max_request` of each receiver.

@@ -12,7 +12,7 @@ use crate::size_limit::SizeLimit;
 use crate::source::{Layer, Place, Source, Sources};
 use crate::validate::walk;
 use crate::yaml_tree::{self, Entry, Node, Value};
-use crate::{BUDGET_BYTES_DEFAULT, Config, Findings, PROBE_SOCKET, check, misread, schema};
+use crate::{BUDGET_BYTES_DEFAULT, Config, Findings, PROBE_SOCKET, check, misread, schema, series_defaults};
 use model::quantity::print_size;
 use std::path::{Path, PathBuf};
 
@@ -366,6 +366,9 @@ impl<'a> Loader<'a> {
                 None => (PROBE_SOCKET.to_owned(), "default"),
             };
             self.default(tree, &["probe", "socket"], &socket.0, socket.1);
+        }
+        for name in series_defaults::needed(tree) {
+            self.default(tree, &["send", "otlp", &name, "series"], "true", "no other destination takes series");
         }
         let azure = azure_defaults::resolve(tree, &|name| self.variable(name));
         for VariableDefault { path, value, variable } in &azure {

@@ -31,8 +31,8 @@ pub struct TenantChoice {
     pub from: Vec<String>,
     /// The tenant of the records that get none from `rules` and `from`.
     pub default: String,
-    /// The tenant of the records whose tenant depends on a pod that the gateway did not know. If not set, what that pod
-    /// would have supplied counts as missing, so they usually get `default`.
+    /// The tenant of the records whose tenant depends on a pod that the gateway did not know, or on what a pod has
+    /// wrongly stated about itself. If not set, it is `undecided`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undecided: Option<String>,
     /// How long the records of a failing tenant wait in the WAL while other tenants are accepted. They are then
@@ -133,9 +133,13 @@ impl Routing {
             tenant_rules: self.rules.iter().enumerate().map(rule).collect(),
             tenant_fields: self.from.clone(),
             default_tenant: self.default.clone(),
-            undecided_tenant: self.undecided.clone().unwrap_or_default(),
+            undecided_tenant: self.undecided_tenant().to_owned(),
         };
         (settings != RouteSettings::default() || self.repeats.is_some()).then_some(settings)
+    }
+
+    fn undecided_tenant(&self) -> &str {
+        if self.default.is_empty() { "" } else { self.undecided.as_deref().unwrap_or("undecided") }
     }
 
     /// Returns the route of released records, or `None` if it is the same as that of all others.

@@ -146,7 +146,7 @@ fn records_out(snapshot: &StatusSnapshot) -> Vec<Family> {
     );
     let mut rejected = Family::counter(
         "bulkhead_destination_rejected_records",
-        "Records that the destination rejected. They are in quarantine, unless `on_quarantine_full: drop` applied.",
+        "Records that the destination rejected. They go to the quarantine, unless that is full.",
     );
     let mut released = Family::counter(
         "bulkhead_released_records",

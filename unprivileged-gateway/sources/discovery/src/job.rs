@@ -62,6 +62,11 @@ impl Job {
         }
     }
 
+    /// Whether only one member of a cluster scrapes this target.
+    pub fn shares(&self, target: &Target) -> bool {
+        self.settings.clustered && !target.options.is_of_this_node
+    }
+
     /// Prepends a problem of the provider to the job's own.
     pub(crate) fn with_problem(self, problem: Option<String>) -> Job {
         Job { problem: joined(problem.into_iter().chain(self.problem)), ..self }
@@ -144,6 +149,10 @@ pub struct TargetOptions {
     pub native_histograms: Option<bool>,
     /// Overrides [`Settings::classic_histograms`].
     pub classic_histograms: Option<bool>,
+    /// The address is on loopback, and `instance` was not stated.
+    pub has_loopback_instance: bool,
+    /// `instance` has the name of this node, and no other member can scrape the target.
+    pub is_of_this_node: bool,
 }
 
 impl PartialEq for Target {

@@ -26,6 +26,7 @@ pub mod kubectl_output;
 pub mod kubernetes;
 mod list_watch_error;
 mod lookup;
+mod loopback;
 mod missing;
 pub mod monitor;
 mod object_cache;
@@ -60,11 +61,12 @@ pub type Jobs = BTreeMap<Arc<str>, Arc<Job>>;
 #[derive(Clone, Debug)]
 pub struct JobRegistry {
     by_provider: Arc<watch::Sender<BTreeMap<&'static str, Arc<Jobs>>>>,
+    loopback: Arc<parking_lot::Mutex<loopback::LoopbackTargets>>,
 }
 
 impl Default for JobRegistry {
     fn default() -> JobRegistry {
-        JobRegistry { by_provider: Arc::new(watch::Sender::new(BTreeMap::new())) }
+        JobRegistry { by_provider: Arc::new(watch::Sender::new(BTreeMap::new())), loopback: Arc::default() }
     }
 }
 
@@ -74,6 +76,16 @@ impl JobRegistry {
         self.by_provider.send_modify(|by_provider| {
             by_provider.insert(provider, Arc::new(jobs));
         });
+    }
+
+    /// Makes the targets on loopback those of this node, or with `None` ordinary ones again.
+    pub fn name_loopback_targets(&self, node: Option<&str>) {
+        let mut loopback = self.loopback.lock();
+        if loopback.node.as_deref() != node {
+            *loopback = loopback::LoopbackTargets::of(node.map(str::to_owned));
+            drop(loopback);
+            self.by_provider.send_modify(|_| {});
+        }
     }
 
     /// Subscribes to changes. Read the new jobs with [`JobRegistry::jobs`].
@@ -87,11 +99,10 @@ impl JobRegistry {
 
     /// Returns the jobs of all providers. Their IDs are unique, because each begins with the provider's kind.
     pub fn jobs(&self) -> Jobs {
-        self.by_provider
-            .borrow()
-            .values()
-            .flat_map(|jobs| jobs.iter().map(|(id, job)| (id.clone(), job.clone())))
-            .collect()
+        let by_provider = self.by_provider.borrow().clone();
+        let mut jobs = by_provider.values().flat_map(|jobs| Jobs::clone(jobs)).collect();
+        self.loopback.lock().rename(&mut jobs);
+        jobs
     }
 }
 

@@ -134,6 +134,8 @@ fn finish(labels: &mut LabelsBuilder, discovered: &DiscoveredTarget, rules: &Rul
         is_port_implied: labels.get(ADDRESS) != &*address && address.ends_with(if https { ":443" } else { ":80" }),
         native_histograms: flag(labels, NATIVE_HISTOGRAMS)?,
         classic_histograms: flag(labels, CLASSIC_HISTOGRAMS)?,
+        has_loopback_instance: labels.get("instance").is_empty() && crate::loopback::is_loopback(&address),
+        is_of_this_node: false,
     };
     if labels.get("instance").is_empty() {
         let instance = labels.get(ADDRESS).to_owned();

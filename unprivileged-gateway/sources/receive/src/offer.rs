@@ -264,7 +264,7 @@ impl Component for OfferListener {
         let offering = Offering {
             id: DestinationId::new(DestinationKind::Prometheus.name(), name),
             store: store.clone(),
-            authorizer: Authorizer::new(&receiver),
+            authorizer: Authorizer::new(&receiver, &context.refused_senders),
             writer,
             turn: Arc::new(Semaphore::new(1)),
             began_at: store.log(Signal::Metrics).map_or(0, |metrics| metrics.log.stats().synced_seq),

@@ -255,6 +255,7 @@ pub fn how(settings: &Settings, keep_created_timestamps: bool) -> ScrapeOptions 
         classic_histograms: settings.classic_histograms,
         start_timestamps: keep_created_timestamps,
         marks_new_series: false,
+        is_clock_doubted: telemetry::kernel_clock::is_doubted(),
     }
 }
 

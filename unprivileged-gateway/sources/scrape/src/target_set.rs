@@ -168,7 +168,7 @@ impl<M: Default> TargetSet<M> {
                 self.mark_removed(entry, now_ms);
             }
         }
-        let ours = |job: &Job, target: &Target| !job.settings.clustered || owner.owns(target.key);
+        let ours = |job: &Job, target: &Target| !job.shares(target) || owner.owns(target.key);
         for job in &changed_jobs {
             let Some(job_targets) = self.by_job.get_mut(&job.id) else { continue };
             let listed: HashSet<u64> = job.targets.iter().map(|target| target.key).collect();

@@ -1,16 +1,22 @@
 //! Reads the backlog of a destination, and gives an outcome to the records that expire or are rejected. The delivery
 //! loop and the sender of `send.edge` both use it, so the same settings have the same effect in both.
 //!
-//! Invariant: a rejected record has an outcome only when the quarantine has synced it, or an operator's rule drops it.
+//! Invariant: a rejected record has an outcome only when the quarantine has synced it, or a rule has dropped it.
 
+use crate::confirmed::{Confirmed, Scope};
 use crate::incoming::RefusalReason;
+use crate::moved_targets::MovedTargets;
 use crate::recipient::Recipient;
 use crate::saved_state::{CANNOT_READ, READ_RETRY_DELAY};
 use crate::unset_clock::UnsetClock;
-use crate::{DropRule, INTAKE_OFF, Ledger, Outcome, Outlet, QUARANTINE_FULL, QuarantineItem, QuarantineLog, Store};
-use config::OnQuarantineFull;
+use crate::{CursorStep, DropRule, INTAKE_OFF, Ledger, Outcome, Outlet, QUARANTINE_FULL};
+use crate::{QuarantineItem, QuarantineLog, Store};
+use config::{DestinationKind, DestinationRef, OnQuarantineFull, OnWalFull};
+use logs::chunk::FileLabels;
+use model::signal::Signal;
 use retry::Backoff;
 use std::borrow::Cow;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -20,6 +26,28 @@ use wal::{Frame, ReadBatch, Reader, Skipped};
 /// How long a push in flight may continue after the stop signal, so that its response still moves the cursor.
 const GRACE: Duration = Duration::from_secs(1);
 const CHECK_SPACE_EVERY: Duration = Duration::from_secs(1);
+/// A full quarantine normally drops its oldest items within this time.
+const SHRINKS_WITHIN: Duration = Duration::from_secs(3);
+
+/// What the configuration of a destination decides for its backlog.
+#[derive(Clone, Debug, Default)]
+pub struct BacklogSettings {
+    /// It is `None` for a destination that stores nothing, and so confirms nothing.
+    scope: Option<Arc<Scope>>,
+    on_wal_full: OnWalFull,
+    on_quarantine_full: OnQuarantineFull,
+}
+
+impl BacklogSettings {
+    pub fn of(to: DestinationRef<'_>, files: &FileLabels) -> BacklogSettings {
+        let is_backend = to.kind() != DestinationKind::Prometheus;
+        BacklogSettings {
+            scope: is_backend.then(|| Arc::new(Scope::of(to, files))),
+            on_wal_full: to.common().on_wal_full,
+            on_quarantine_full: to.common().on_quarantine_full,
+        }
+    }
+}
 
 /// What happens to the frames of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,34 +69,39 @@ pub struct Backlog {
     /// The frame that was last found to wait for the clock.
     waiting_frame: Arc<AtomicU64>,
     quarantine: QuarantineLog,
-    on_quarantine_full: OnQuarantineFull,
+    confirmed: Arc<Confirmed>,
+    moved_targets: Arc<MovedTargets>,
+    settings: BacklogSettings,
     stop: CancellationToken,
 }
 
 impl Backlog {
-    pub fn new(
-        store: &Store,
-        ledger: Arc<Ledger>,
-        on_quarantine_full: OnQuarantineFull,
-        stop: CancellationToken,
-    ) -> Backlog {
+    pub fn new(store: &Store, ledger: Arc<Ledger>, settings: BacklogSettings, stop: CancellationToken) -> Backlog {
+        let shard = &store.shards(ledger.signal)[ledger.shard];
         let (unset_clock, quarantine) = (store.unset_clock().clone(), store.quarantine().clone());
         Backlog {
-            log: store.shards(ledger.signal)[ledger.shard].log.name().into(),
+            log: shard.log.name().into(),
             ledger,
             unset_clock,
             outlet: store.outlet().clone(),
             waiting_frame: Arc::new(u64::MAX.into()),
             quarantine,
-            on_quarantine_full,
+            confirmed: shard.confirmed.clone(),
+            moved_targets: store.moved_targets().clone(),
+            settings,
             stop,
         }
     }
 
     /// Reads about `bytes`. Returns `None` after a failure, which it reports itself, and while the next frame waits for
-    /// the clock. The caller then retries after [`READ_RETRY_DELAY`].
+    /// the clock or for another member. The caller then retries after [`READ_RETRY_DELAY`].
     pub fn read(&self, reader: &mut Reader, bytes: usize, purpose: Purpose) -> Option<ReadBatch> {
         if self.unset_clock.is_waiting() && reader.position() == self.waiting_frame.load(Relaxed) {
+            return None;
+        }
+        if self.is_behind_barrier(reader.position()) {
+            // The wait is no stall.
+            self.ledger.acts_in(READ_RETRY_DELAY);
             return None;
         }
         let report = |error: &_| self.ledger.failed(format!("{CANNOT_READ} the WAL: {error}"), READ_RETRY_DELAY);
@@ -82,8 +115,17 @@ impl Backlog {
         (!batch.frames.is_empty() || !batch.skipped.is_empty()).then_some(batch)
     }
 
+    /// Whether a frame waits for the older samples of another member, and no rule drops it.
+    fn is_behind_barrier(&self, seq: u64) -> bool {
+        self.ledger.signal == Signal::Metrics
+            && self.moved_targets.first_held(&self.ledger.id).is_some_and(|held| seq >= held.max(self.ledger.floor()))
+    }
+
     /// Returns false if the frame cannot leave yet.
     fn prepare(&self, frame: &mut Frame, purpose: Purpose) -> bool {
+        if self.is_behind_barrier(frame.seq) {
+            return false;
+        }
         if self.unset_clock.delays(frame) {
             self.waiting_frame.store(frame.seq, Relaxed);
             return false;
@@ -115,14 +157,28 @@ impl Backlog {
         tracing::error!(%destination, %signal, from = gap.from, to = gap.to, "skipped unreadable records in the WAL");
     }
 
-    /// Returns the outcome of a frame that `max_age` or `at_most` drops, or whose records have been moved.
+    /// Returns the outcome of a frame that a rule such as `max_age` drops, or whose records have been moved.
     pub fn expired(&self, seq: u64) -> Option<Outcome> {
         let rule = self.ledger.drop_rule(seq)?;
         Some(if rule == DropRule::Moved.name() { Outcome::Unwanted } else { Outcome::Dropped(rule) })
     }
 
     pub fn drops_if_quarantine_is_full(&self) -> bool {
-        self.on_quarantine_full == OnQuarantineFull::Drop
+        self.settings.on_quarantine_full == OnQuarantineFull::Drop
+    }
+
+    /// Notes the frames that the backend has confirmed, which other destinations may then give up.
+    pub fn note_confirmed(&self, step: &CursorStep) {
+        let Some(scope) = &self.settings.scope else { return };
+        for (seqs, coverage) in &step.confirmed {
+            self.confirmed.add(scope, seqs.clone(), *coverage);
+        }
+    }
+
+    /// Whether the destination may give up these frames for lack of space, because another backend has confirmed them.
+    pub fn may_give_up(&self, seqs: Range<u64>) -> bool {
+        let BacklogSettings { scope, on_wal_full, .. } = &self.settings;
+        *on_wal_full == OnWalFull::DropConfirmed && scope.as_ref().is_some_and(|it| self.confirmed.has_all(it, seqs))
     }
 
     /// Shows a rejection in the status and the log. Call it once for each item.
@@ -142,16 +198,26 @@ impl Backlog {
     async fn retry_quarantine(&self, items: &[QuarantineItem], last_frame: u64) -> bool {
         let Backlog { ledger, quarantine, stop, .. } = self;
         let mut backoff = Backoff::default();
+        let shrinks_until = telemetry::now() + SHRINKS_WITHIN;
         loop {
             let Some(result) = unless_stopped(stop, quarantine.keep_all(items)).await else { return false };
             let Err(error) = result else { return true };
 
             let mut pause = CHECK_SPACE_EVERY;
             if error.reason == RefusalReason::Full {
-                if self.drops_if_quarantine_is_full() || self.expired(last_frame).is_some() {
+                let may_shrink = telemetry::now() < shrinks_until && !quarantine.cannot_shrink();
+                let is_dropped = match self.settings.on_quarantine_full {
+                    // No older item can be dropped, so these are the oldest that can.
+                    OnQuarantineFull::DropOldest => {
+                        !may_shrink && items.iter().all(|item| item.is_kept() || !item.must_be_kept())
+                    }
+                    OnQuarantineFull::Drop => true,
+                    OnQuarantineFull::Wait => false,
+                };
+                if is_dropped || self.expired(last_frame).is_some() {
                     return true;
                 }
-                ledger.quarantine_full(true);
+                ledger.quarantine_full(!may_shrink);
             } else {
                 pause = backoff.jittered(fastrand::f64(), error.retry_after);
                 let destination = &ledger.id;

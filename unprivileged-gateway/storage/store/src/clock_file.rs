@@ -5,12 +5,12 @@
 
 use crate::Store;
 use crate::saved_state::read_at_start;
-use crate::unset_clock::{BootClock, Facts, UnsetClock};
+use crate::unset_clock::{BootClock, Facts, Start, UnsetClock};
 use config::Config;
 use model::signal::Signal;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 use telemetry::Telemetry;
 use telemetry::steady_clock::Period;
 use wal::{Directory, Durability};
@@ -20,6 +20,11 @@ const FILE: &str = "clock.json";
 const SAVE_EVERY: Duration = Duration::from_secs(60);
 /// Records wait for the clock only while their WAL is well below the fill level at which it refuses them.
 const WAITS_BELOW_FILL: f64 = 0.75;
+
+/// This version was written after this time, 2027-01-01. The time of its file may be earlier, as in the Nix store.
+const WRITTEN_AFTER: Duration = Duration::from_secs(1_798_761_600);
+/// A clock that is behind by less may have been right before.
+const BEHIND_FROM: Duration = Duration::from_secs(60);
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -67,11 +72,21 @@ pub(crate) fn restore(directory: &Directory, config: &Config, telemetry: &Teleme
         }
         _ => None,
     };
+    let saved_ns = periods.last().map_or(0, |(_, until, offset)| until.saturating_add_signed(-offset));
+    let is_behind =
+        Duration::from_nanos(telemetry::now_ns()) + BEHIND_FROM < built_at().max(Duration::from_nanos(saved_ns));
     let periods = periods.into_iter().map(|(from, until, offset)| Period { from, until, offset }).collect();
     telemetry.clock().restore(periods, elapsed, SAVE_EVERY);
 
     let boot_id = telemetry::clock::boot_id().unwrap_or_default();
-    UnsetClock::new(config.node.wait_for_clock, boots, &boot_id, telemetry.clone())
+    let boot_id = if is_simulated { None } else { Some(boot_id.as_str()) };
+    UnsetClock::new(Start { wait: config.node.wait_for_clock, boots, boot_id, is_behind }, telemetry.clone())
+}
+
+/// Returns a Unix time before which this program did not exist.
+fn built_at() -> Duration {
+    let modified = std::fs::metadata("/proc/self/exe").and_then(|file| file.modified());
+    modified.ok().and_then(|at| at.duration_since(UNIX_EPOCH).ok()).unwrap_or_default().max(WRITTEN_AFTER)
 }
 
 impl Store {
@@ -81,9 +96,9 @@ impl Store {
 
     /// Notices that the clock has been set, and saves it. It may block.
     pub(crate) fn check_clock(&self) {
-        let is_short = |signal: Signal| self.space().pressure(signal.name()).fraction >= WAITS_BELOW_FILL;
+        let is_short = |signal: Signal| self.space().is_filled_to(signal.name(), WAITS_BELOW_FILL);
         self.unset_clock().check(|| Facts {
-            is_synchronised: telemetry::kernel_clock::read().map(|clock| clock.is_synchronised),
+            is_synchronised: telemetry::kernel_clock::read().map(|clock| clock.is_kept()),
             uptime: telemetry::clock::uptime(),
             lacks_space: is_short(Signal::Logs) || is_short(Signal::Metrics),
         });
@@ -111,9 +126,9 @@ impl Store {
         let periods = periods.iter().map(|period| (period.from, period.until, period.offset)).collect();
         let bytes =
             serde_json::to_vec(&SavedClock { periods, boot: Boot::read(), boots: boots.clone() }).unwrap_or_default();
-        // A lost file would forget the steps and the boots, but nothing else.
-        let durability =
-            if offset == 0 && !has_stepped && boots.is_empty() { Durability::Cached } else { Durability::Synced };
+        // A lost file would forget the steps, but nothing else that is needed after a power cut.
+        let has_steps = offset != 0 || has_stepped || boots.iter().any(|boot| boot.has_steps);
+        let durability = if has_steps { Durability::Synced } else { Durability::Cached };
         if let Err(error) = self.directory().volume().disk("").replace_file(FILE, &bytes, durability) {
             tracing::debug!(%error, "cannot write {FILE}");
             // The marks of frames need their boot, so the next check tries again.

@@ -19,6 +19,7 @@
 //! - `ledger/mod.rs` counts the records of each destination, and `quarantine/resolve.rs` purges rejected ones.
 //! - `reader/router.rs` splits frames by tenant, `reader/repeats.rs` merges repeated lines, and `release/search.rs`
 //!   finds held-back records.
+//! - `wal_full/mod.rs` frees the space of a failing destination's backlog, from what `confirmed.rs` has noted.
 //! - `outlet.rs` prepares each frame that leaves the gateway.
 //! - `enrich/sender.rs` finds the pod of a sender. `derived/mod.rs` counts records for the metrics that are derived
 //!   from them.
@@ -29,10 +30,12 @@ pub mod budget;
 mod clock_file;
 mod commit;
 mod commit_window;
+mod confirmed;
 pub mod containers;
 mod contribution;
 pub mod derived;
 pub mod destination_config;
+mod disk_size;
 pub mod enrich;
 pub mod hand_over;
 mod handed_frames;
@@ -44,7 +47,9 @@ mod indexer;
 pub mod intake;
 mod intake_pace;
 mod ledger;
+mod log_ends;
 mod marks;
+pub mod moved_targets;
 pub mod name_label;
 mod needed;
 pub mod offers;
@@ -70,15 +75,17 @@ mod storage;
 mod unconfigured;
 pub mod unset_clock;
 mod usage;
+mod wal_full;
 pub mod watch;
 
 pub use append::{AppendResult, PUSH_REFUSED_FROM, Receipt, SCRAPE_SKIPPED_FROM};
 pub use commit::Committer;
+pub use confirmed::{Coverage, Scope};
 pub use derived::{Derived, spans};
 pub use destination_config::destinations_of;
 pub use frames::frame_codec;
 pub use intake::{Intake, SubmitResult, received};
-pub use ledger::{AT_MOST, INTAKE_OFF, MAX_AGE, NOT_CONFIGURED, QUARANTINE_FULL};
+pub use ledger::{AT_MOST, INTAKE_OFF, MAX_AGE, NOT_CONFIGURED, QUARANTINE_FULL, WAL_FULL};
 pub use ledger::{Counted, Counts, CursorStep, DropRule, Health, Ledger, Outcome, Reading};
 pub use outlet::{CannotHide, Outlet};
 pub use quarantine::{QuarantineItem, QuarantineLog};
@@ -93,6 +100,7 @@ use crate::reader::progress::{self, ProgressFiles};
 use arc_swap::ArcSwap;
 use commit::CommitSettings;
 use config::Config;
+use log_ends::LogEnds;
 use model::signal::Signal;
 use parking_lot::Mutex;
 use retention::Retention;
@@ -130,6 +138,8 @@ pub struct SignalLog {
     pub committer: Committer,
     pub intake_pace: intake_pace::IntakePace,
     ledgers: ArcSwap<Ledgers>,
+    confirmed: Arc<confirmed::Confirmed>,
+    wal_full: Mutex<wal_full::LastChecks>,
     /// The destinations of the signal in the active configuration.
     configured: ArcSwap<Vec<wal::Destination>>,
     /// The destinations with `intake: false` or with tail sampling. Every new frame is marked as done for them.
@@ -163,6 +173,7 @@ struct Inner {
     clock_file: Mutex<clock_file::ClockFile>,
     unset_clock: Arc<unset_clock::UnsetClock>,
     outlet: Outlet,
+    moved_targets: Arc<moved_targets::MovedTargets>,
     /// It tells the local view to forget what it has copied from the records of a signal.
     on_forget: OnceLock<Box<dyn Fn(Signal) + Send + Sync>>,
     measured_backlogs: Mutex<needed::MeasuredBacklogs>,
@@ -175,6 +186,7 @@ struct Inner {
     reads_retried_at: Mutex<std::time::Instant>,
     /// This is locked while destinations are registered, or while those that are not configured lose records.
     reconfiguring: Mutex<()>,
+    log_ends: LogEnds,
 }
 
 /// A cheaply cloneable handle to the WALs, their ledgers and the quarantine.
@@ -191,9 +203,12 @@ impl Store {
     ) -> Result<Store, StoreError> {
         let path = directory.path().display().to_string();
         let io = |source| StoreError::Io { path: path.clone(), source };
-        let unset_clock = Arc::new(clock_file::restore(&directory, config, &telemetry, !commits.has_threads));
+        let is_simulated = !commits.has_threads;
+        let unset_clock = Arc::new(clock_file::restore(&directory, config, &telemetry, is_simulated));
         let hiding = Arc::new(hiding::Hiding::open(&*directory.volume().disk("")));
-        let space = Space::with_later(config.storage.max, &[QUARANTINE], &Signal::ALL.map(Signal::name));
+        let max = if is_simulated { config.storage.max } else { disk_size::fitting_max(&config.storage) };
+        let log_ends = LogEnds::open(directory.volume().disk(""));
+        let space = Space::with_later(max, &[QUARANTINE], &Signal::ALL.map(Signal::name));
         let intake_shards = config.storage.shards.into();
         // The reserve of each WAL depends on the number of active ones.
         for signal in Signal::ALL.into_iter().filter(|signal| serves(config, *signal)) {
@@ -206,6 +221,7 @@ impl Store {
             telemetry: &telemetry,
             commits: &commits,
             tail_bytes,
+            log_ends: &log_ends,
             // No frame of the quarantine is pinned.
             pinned_seq: &|_| u64::MAX,
         };
@@ -220,8 +236,15 @@ impl Store {
         let own_commits = CommitSettings { ended: Arc::default(), ..commits.clone() };
         let quarantine = QuarantineLog::with_commits(log, &config.node.name, own_commits, telemetry.clone());
 
+        let moved_targets = match &config.cluster {
+            Some(cluster) if cluster.enabled => moved_targets::MovedTargets::of_member(directory.volume().disk("")),
+            _ => moved_targets::MovedTargets::default(),
+        };
+
         let store = Store(Arc::new(Inner {
             space,
+            log_ends,
+            moved_targets: Arc::new(moved_targets),
             outlet: Outlet { hiding, clock: Some(unset_clock.clone()) },
             on_forget: OnceLock::new(),
             unset_clock,
@@ -251,8 +274,10 @@ impl Store {
         is_wanted: &dyn Fn(Signal) -> bool,
         pinned_seq: &dyn Fn(&str) -> u64,
     ) -> Result<(), StoreError> {
-        let Inner { directory, space, logs, telemetry, commits, indexer_thread, intake_shards, .. } = &*self.0;
-        let location = LogLocation { directory, space, telemetry, commits, tail_bytes: self.0.tail_bytes, pinned_seq };
+        let Inner { directory, space, logs, telemetry, commits, indexer_thread, intake_shards, log_ends, .. } =
+            &*self.0;
+        let location =
+            LogLocation { directory, space, telemetry, commits, tail_bytes: self.0.tail_bytes, log_ends, pinned_seq };
         for (signal, slot) in logs.iter().filter(|(signal, slot)| slot.get().is_none() && is_wanted(**signal)) {
             let shards = location.open_shards(*signal, *intake_shards, Retention::of(config, *signal))?;
             if let Some(indexer) = indexer_thread {
@@ -330,7 +355,7 @@ impl Store {
 
     /// Whether the WAL of a signal has reached its first warning level, which retained records alone never cause.
     pub fn is_filling(&self, signal: Signal) -> bool {
-        self.space().pressure(signal.name()).fraction >= telemetry::THRESHOLDS[0]
+        self.space().is_filled_to(signal.name(), telemetry::THRESHOLDS[0])
     }
 
     pub fn outlet(&self) -> &Outlet {
@@ -340,6 +365,10 @@ impl Store {
     /// Sets what is called when the records of a signal are purged, or a new stage hides something in them.
     pub fn on_forget(&self, forget: Box<dyn Fn(Signal) + Send + Sync>) {
         self.0.on_forget.get_or_init(|| forget);
+    }
+
+    pub fn moved_targets(&self) -> &Arc<moved_targets::MovedTargets> {
+        &self.0.moved_targets
     }
 
     pub fn quarantine(&self) -> &QuarantineLog {
@@ -357,8 +386,13 @@ impl Store {
         }
         for l in self.logs() {
             l.committer.stop();
+            l.forget_unneeded_confirmations();
+            l.confirmed.save();
         }
         self.0.quarantine.stop();
+        self.0.moved_targets.close();
+        let is_stopping = true;
+        self.save_log_ends(is_stopping);
     }
 }
 
@@ -369,6 +403,7 @@ struct LogLocation<'a> {
     telemetry: &'a Telemetry,
     commits: &'a CommitSettings,
     tail_bytes: usize,
+    log_ends: &'a LogEnds,
     pinned_seq: &'a dyn Fn(&str) -> u64,
 }
 
@@ -387,6 +422,7 @@ impl LogLocation<'_> {
         options.roll_age_ns = self.commits.schedule.roll_age().as_nanos() as u64;
         options.retain_ns = retain.all_ns;
         options.recent = retain.recent;
+        options.known_end = self.log_ends.of(name);
         options.pinned_seq = (self.pinned_seq)(name);
         let clock = self.telemetry.clock().clone();
         options.earliest_time = Some(Box::new(move |age_ns| clock.earliest_within(age_ns)));
@@ -424,6 +460,8 @@ impl LogLocation<'_> {
         Ok(SignalLog {
             signal,
             shard,
+            confirmed: Arc::new(confirmed::Confirmed::open(self.directory.volume().disk(""), &log)),
+            wal_full: Mutex::default(),
             log,
             committer,
             ledgers: ArcSwap::default(),
@@ -450,6 +488,14 @@ impl SignalLog {
 
     pub fn ledger(&self, id: &DestinationId) -> Option<Arc<Ledger>> {
         self.ledgers.load().get(id).cloned()
+    }
+
+    /// Forgets the confirmed frames that all destinations have passed. Returns the first frame that one still needs.
+    fn forget_unneeded_confirmations(&self) -> u64 {
+        let cursors = self.log.stats().destinations.into_iter().filter(|it| Role::of(&it.id) == Role::Destination);
+        let first_needed = cursors.map(|it| it.cursor.seq).min().unwrap_or(u64::MAX);
+        self.confirmed.keep_within(&(first_needed..u64::MAX));
+        first_needed
     }
 
     /// Registers the destinations of `config` in the WAL, gives each a ledger, and applies their settings.

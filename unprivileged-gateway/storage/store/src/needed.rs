@@ -379,7 +379,7 @@ fn copy_needed_spans(copier: &Copier, frame: &Frame) -> Result<Vec<u64>, Box<dyn
 }
 
 /// Commits the copies on this thread, and returns whether all of them are synced.
-fn sync_copies(shard: &SignalLog, seqs: &[u64]) -> Result<bool, Box<dyn Error>> {
+pub(crate) fn sync_copies(shard: &SignalLog, seqs: &[u64]) -> Result<bool, Box<dyn Error>> {
     if seqs.is_empty() {
         return Ok(true);
     }

@@ -4,7 +4,7 @@
 //! The counts are those of the records that were stored before the purge began.
 
 use crate::incoming::Refusal;
-use crate::{Role, Storage};
+use crate::{Role, SignalLog, Storage};
 use api::PurgedRecords;
 use model::signal::Signal;
 use std::time::Duration;
@@ -21,6 +21,8 @@ pub enum PurgeError {
     Wal(#[from] CommitFailed),
     #[error("cannot erase the resolved items of the quarantine: {0}")]
     Quarantine(Refusal),
+    #[error("{0} has not saved its running sums, so nothing was deleted; try again")]
+    UnsavedState(DestinationId),
 }
 
 impl Storage {
@@ -34,13 +36,17 @@ impl Storage {
             for shard in shards {
                 // Later records must not share a segment with these.
                 shard.log.roll(now_ns())?;
-                ends.push((&shard.log, shard.log.end().0));
+                ends.push((shard, shard.log.end().0));
             }
             for _ in 0..POLLS_MAX {
-                if ends.iter().all(|(log, end)| behind(log, *end).is_empty()) {
+                if ends.iter().all(|(shard, end)| behind(&shard.log, *end).is_empty() && unsaved(shard, *end).is_none())
+                {
                     break;
                 }
                 telemetry::clock::sleep(POLL_INTERVAL);
+            }
+            if let Some(id) = ends.iter().find_map(|(shard, end)| unsaved(shard, *end)) {
+                return Err(PurgeError::UnsavedState(id));
             }
             // This also saves the derived metrics, which keep the frames that follow their checkpoint.
             self.forget_derived(signal);
@@ -61,6 +67,14 @@ fn behind(log: &Log, end: u64) -> Vec<(DestinationId, u64)> {
     let mut all = log.stats().destinations;
     all.retain(|destination| Role::of(&destination.id) != Role::View && destination.cursor.seq < end);
     all.into_iter().map(|destination| (destination.id, destination.cursor.seq)).collect()
+}
+
+/// Returns a destination that has passed the frames before `end`, and would need them to restore its encoders.
+fn unsaved(shard: &SignalLog, end: u64) -> Option<DestinationId> {
+    let has_passed =
+        |id: &DestinationId| shard.is_configured(id) && shard.log.cursor(id).is_some_and(|it| it.seq >= end);
+    let ledgers = shard.ledgers();
+    ledgers.values().find(|ledger| has_passed(&ledger.id) && !ledger.has_saved_state(end)).map(|it| it.id.clone())
 }
 
 fn purge_log(

@@ -64,6 +64,9 @@ impl Storage {
         };
 
         storage.open_signals(config)?;
+        if let Some(metrics) = store.log(Signal::Metrics) {
+            store.moved_targets().note_start(&metrics.log, config.node.max_delay);
+        }
         let replayed = storage.derived.replay();
         replayed
             .map_err(|error| StoreError::Io { path: store.0.path.clone(), source: std::io::Error::other(error) })?;

@@ -158,8 +158,7 @@ async fn a_disk_error_does_not_count_as_a_full_quarantine() {
     let item = QuarantineItem::new(&id("a"), Signal::Logs, 1, "refused", "no", "otlp").with_payload("x".into(), 1);
     let items = [item];
     let ledger = ledger(&storage, Signal::Logs);
-    let backlog =
-        Backlog::new(&storage.store, ledger.clone(), config::OnQuarantineFull::Drop, CancellationToken::new());
+    let backlog = Backlog::new(&storage.store, ledger.clone(), Default::default(), CancellationToken::new());
     let mut keeping = pin!(backlog.quarantine(&items, 1));
     assert_eq!(keeping.as_mut().now_or_never(), None);
     storage.store.quarantine().committer().commit_now();

@@ -7,7 +7,7 @@
 //! drops and counts the records. A *floor* is the sequence number below which a destination drops its backlog.
 
 use crate::needed::{self, Backlog};
-use crate::{DropRule, PUSH_REFUSED_FROM, Releases, Store};
+use crate::{DropRule, PUSH_REFUSED_FROM, Releases, SignalLog, Store, disk_size, wal_full};
 use arc_swap::ArcSwap;
 use config::{Config, DestinationRef};
 use model::signal::Signal;
@@ -21,10 +21,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// From this fill level on, cursors are saved without the delay that `node.max_delay` allows.
 const SAVE_CURSORS_FROM: f64 = 0.75;
-/// A file system is short of space if less than its size divided by this is free. A kubelet evicts pods below 15 %.
-const SHORT_DIVISOR: u64 = 5;
-/// On such a file system, `storage.retain` may fill the WALs up to the free space divided by this.
-const RETAINED_DIVISOR: u64 = 4;
+/// What backends have confirmed is saved while another destination is this far behind.
+const SAVE_CONFIRMED_FROM: Duration = Duration::from_secs(5);
 
 /// Runs until `stopped` is cancelled.
 pub async fn watch(releases: Arc<Releases>, config: Arc<ArcSwap<Config>>, stopped: CancellationToken) {
@@ -76,7 +74,7 @@ async fn check_backlogs(releases: Arc<Releases>, config: Arc<ArcSwap<Config>>, s
         // Finding a position in an old segment may read from disk.
         let round = tokio::task::spawn_blocking(move || {
             check_destinations(&releases, &config);
-            check_disk(releases.store(), &config);
+            disk_size::follow_free_space(releases.store(), &config);
         });
         if let Err(e) = round.await {
             tracing::error!(error = %e, "the periodic check of the destinations failed, will retry");
@@ -128,38 +126,27 @@ fn report_intake(store: &Store, refusing: &mut [bool]) {
     }
 }
 
-/// Limits `storage.retain` while the file system is short of space.
-fn check_disk(store: &Store, config: &Config) {
-    let config::Storage { path, max, retain, .. } = &config.storage;
-    if retain.is_empty() {
-        return;
-    }
-    let Ok(disk) = nix::sys::statvfs::statvfs(path) else { return };
-
-    let free = disk.blocks_available() * disk.fragment_size();
-    let size = disk.blocks() * disk.fragment_size();
-    let limit_bytes = retention_limit(free, size);
-    let previous_limit = store.space().limit_retention(limit_bytes);
-    if previous_limit >= *max && limit_bytes < *max {
-        tracing::info!(free_bytes = free, limit_bytes, "the disk is short of space, which limits storage.retain");
-    }
-}
-
-fn retention_limit(free: u64, size: u64) -> u64 {
-    if free < size / SHORT_DIVISOR { free / RETAINED_DIVISOR } else { u64::MAX }
-}
-
 /// Limits the backlogs, writes the log lines that are due, and counts the quarantine. It may read from the disk.
 pub fn check_destinations(releases: &Arc<Releases>, config: &Config) {
     let store = releases.store();
     let now = telemetry::now();
     store.retry_failed_reads();
     store.check_clock();
+    let is_stopping = false;
+    store.save_log_ends(is_stopping);
     limit_backlogs(store, config);
     for (name, to) in config.send.all() {
         for backlog in backlogs_of(store, &DestinationId::new(to.kind().name(), name)) {
             needed::free_space(releases, config, to, &backlog);
         }
+    }
+    if let Some(metrics) = store.log(Signal::Metrics) {
+        store.moved_targets().check(metrics, store.is_filling(Signal::Metrics), store.telemetry().clock());
+    }
+    store.quarantine().shrink(store.space(), config);
+    for log in store.logs() {
+        save_confirmed(store, log);
+        wal_full::make_room(store, config, log);
     }
     for signal in Signal::ALL {
         store.limit_unconfigured(signal, store.space().pressure(signal.name()).fraction);
@@ -172,6 +159,13 @@ pub fn check_destinations(releases: &Arc<Releases>, config: &Config) {
     // This handles renames at startup, and those that could not be written during a reload.
     store.quarantine().follow_renames(config);
     store.quarantine().count_some();
+}
+
+fn save_confirmed(store: &Store, shard: &SignalLog) {
+    let received_at = shard.log.time_at(shard.forget_unneeded_confirmations());
+    if received_at.is_some_and(|at| store.telemetry().clock().age_of(at) >= SAVE_CONFIRMED_FROM) {
+        shard.confirmed.save_if_due();
+    }
 }
 
 /// Sets the floors of all destinations. The store also calls it before a delivery loop can start with a new ledger.
@@ -274,11 +268,6 @@ mod tests {
             .log(signal)
             .and_then(|log| log.ledger(&DestinationId::new("otlp", name)))
             .expect("the destination should be registered")
-    }
-
-    #[test]
-    fn retention_is_limited_only_while_less_than_a_fifth_of_the_disk_is_free() {
-        assert_eq!([200, 196, 0].map(|free| retention_limit(free, 1000)), [u64::MAX, 49, 0]);
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -91,7 +91,7 @@ pub use open::OpenError;
 pub use origin::{Epoch, FileKey, FrameOrigin, NodeId, Stream, Watermark};
 pub use reader::{ReadBatch, ReadError, Reader, SkipReason, Skipped};
 pub use record::{Codec, PAYLOAD_BYTES_MAX};
-pub use recover::{Recovery, SeqRange, StateFound};
+pub use recover::{LogEnd, Recovery, SeqRange, StateFound};
 pub use relay::StreamProgress;
 pub use segment_reader::{SegmentInfo, SegmentReader};
 pub use shard::{shard_name, split_shard_name};

@@ -16,6 +16,7 @@ use crate::disk::{Disk, DiskFile};
 use crate::group::{CommitGroup, RunningTotals, SegmentRef};
 use crate::hang::WatchedMutex;
 use crate::origin::{Epoch, NodeId, Watermarks};
+use crate::recover::LogEnd;
 use crate::space::Space;
 use crate::state::{Cursor, DestinationId, EVICTABLE_KIND, RegisteredDestination};
 use crate::stats::{Stats, Waiting};
@@ -62,6 +63,8 @@ pub struct LogOptions {
     pub pinned_seq: u64,
     /// Measures ages. Without it, an age is the difference to the time that the caller passes.
     pub earliest_time: Option<EarliestTime>,
+    /// An earlier result of [`Log::synced_end`]. Without it, a WAL cannot tell that its newest segment is missing.
+    pub known_end: Option<LogEnd>,
 }
 
 /// Returns the lowest time that the clock has shown within an age, so that a step of the clock deletes nothing.
@@ -97,6 +100,7 @@ impl LogOptions {
             evictable: vec![EVICTABLE_KIND.into()],
             pinned_seq: u64::MAX,
             earliest_time: None,
+            known_end: None,
         }
     }
 }
@@ -143,6 +147,7 @@ pub(crate) struct Inner {
     pub(crate) pinned_seq: AtomicU64,
     pub(crate) is_held_by_pin: AtomicBool,
     pub(crate) earliest_time: Option<EarliestTime>,
+    pub(crate) known_end: Option<LogEnd>,
     pub(crate) payload_max: usize,
     pub(crate) committer: WatchedMutex<Committer>,
     pub(crate) intake: Mutex<AppendState>,
@@ -247,6 +252,13 @@ impl Log {
     pub fn end(&self) -> (u64, u64) {
         let totals = self.0.intake.lock().totals;
         (totals.next_seq, totals.bytes)
+    }
+
+    /// Returns `None` while the intake is closed, because the newest segment may then not be durable.
+    pub fn synced_end(&self) -> Option<LogEnd> {
+        let visible = self.0.visible.lock();
+        let newest = visible.segments.last().filter(|_| visible.closed.is_none())?;
+        Some(LogEnd { segment: newest.n, next_seq: visible.totals.next_seq, items: visible.totals.items })
     }
 
     /// The name of the WAL: a signal, "quarantine", or a shard.

@@ -64,7 +64,8 @@ impl From<io::Error> for Unwritable {
 
 /// Creates an empty WAL from the options, which recovery then fills.
 fn empty(disk: Arc<dyn Disk>, options: LogOptions, now: u64) -> Inner {
-    let capacity = usize::try_from(options.space.capacity(&options.name)).unwrap_or(usize::MAX);
+    // A disk that is short of space for a while must not lower the size of frames for good.
+    let capacity = usize::try_from(options.space.capacity_with(&options.name, u64::MAX)).unwrap_or(usize::MAX);
     Inner {
         files: SegmentFiles::new(disk.clone()),
         disk,
@@ -79,6 +80,7 @@ fn empty(disk: Arc<dyn Disk>, options: LogOptions, now: u64) -> Inner {
         pinned_seq: AtomicU64::new(options.pinned_seq),
         is_held_by_pin: false.into(),
         earliest_time: options.earliest_time,
+        known_end: options.known_end,
         read_bytes: AtomicU64::new(0),
         payload_max: PAYLOAD_BYTES_MAX.min(capacity / 2),
         committer: WatchedMutex::new(Committer {
@@ -211,6 +213,9 @@ impl Inner {
         now: u64,
     ) -> io::Result<Recovery> {
         let mut recovered = recover::run(&self.files)?;
+        if let Some(end) = self.known_end.filter(|_| is_first_open) {
+            recovered.pass_deleted_end(end, self.segment_bytes);
+        }
         let mut report = recovered.report.clone();
         committer.note_recovered(&recovered);
         if is_first_open {

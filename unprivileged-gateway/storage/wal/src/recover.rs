@@ -45,6 +45,16 @@ pub struct SeqRange {
     pub to: u64,
 }
 
+/// How far a WAL has been synced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogEnd {
+    /// The number of its newest segment.
+    pub segment: u64,
+    pub next_seq: u64,
+    /// The number of records ever synced.
+    pub items: u64,
+}
+
 /// The condition in which recovery found the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum StateFound {
@@ -122,6 +132,25 @@ pub(crate) struct RecoveredLog {
     /// The reason why the WAL may only be read, if a later version has written one of its segments.
     pub(crate) frozen: Option<String>,
     pub(crate) report: Recovery,
+}
+
+impl RecoveredLog {
+    /// Reports the newest segments as damage if they have been deleted. Their numbers and those of their frames are not
+    /// used again, because other gateways may know them.
+    pub(crate) fn pass_deleted_end(&mut self, known: LogEnd, segment_bytes: u64) {
+        if self.newest >= known.segment || self.frozen.is_some() {
+            return;
+        }
+        let from = self.state.next_seq;
+        let to = known.next_seq.max(from + 1);
+        self.report.damaged.push(SeqRange { from, to });
+
+        // After a crash, the known end may lie a whole segment before the real one.
+        let frames_max = (segment_bytes + record::PAYLOAD_BYTES_MAX as u64) / HEADER_BYTES as u64;
+        self.state.next_seq = to + frames_max;
+        self.state.items = self.state.items.max(known.items);
+        self.newest = known.segment;
+    }
 }
 
 pub(crate) struct SegmentFile {

@@ -80,6 +80,8 @@ pub struct Space {
     max: u64,
     shares: Vec<LogShare>,
     retain_limit: AtomicU64,
+    /// The size of all WALs at which the file system is full.
+    disk_limit: AtomicU64,
 }
 
 impl Space {
@@ -93,7 +95,7 @@ impl Space {
         let first_shards = logs.iter().filter(|name| split_shard_name(name).1 == 0);
         let active = first_shards.map(|name| LogShare::new(name, max, 1));
         let shares = active.chain(later.iter().map(|name| LogShare::new(name, max, 0))).collect();
-        Arc::new(Space { max, shares, retain_limit: AtomicU64::new(u64::MAX) })
+        Arc::new(Space { max, shares, retain_limit: AtomicU64::new(u64::MAX), disk_limit: AtomicU64::new(u64::MAX) })
     }
 
     /// Gives a WAL its share if it was listed in `later`, and sets its number of shards. Call it before opening the
@@ -136,6 +138,11 @@ impl Space {
         self.pressure_with(log, 0)
     }
 
+    /// Whether a WAL exists, and has reached a fill level.
+    pub fn is_filled_to(&self, log: &str, fraction: f64) -> bool {
+        self.share(log).is_some() && self.pressure(log).fraction >= fraction
+    }
+
     pub(crate) fn pressure_with(&self, log: &str, pending: u64) -> Pressure {
         let capacity = self.capacity(log);
         let used = self.share(log).map_or(0, |share| share.used.load(Relaxed)) + pending;
@@ -151,8 +158,16 @@ impl Space {
     }
 
     /// The number of bytes that a WAL may use now: its guarantee, its usage of the shared part, and the free space in
-    /// that part.
+    /// that part, as far as the file system has it.
     pub fn capacity(&self, log: &str) -> u64 {
+        self.capacity_with(log, self.disk_limit.load(Relaxed).saturating_sub(self.used()))
+    }
+
+    pub fn note_free_on_disk(&self, bytes: u64) {
+        self.disk_limit.store(self.used().saturating_add(bytes), Relaxed);
+    }
+
+    pub(crate) fn capacity_with(&self, log: &str, free_on_disk: u64) -> u64 {
         let shared_used = |share: &LogShare| share.used.load(Relaxed).saturating_sub(share.guarantee);
         let mut guaranteed = 0;
         let mut taken = 0;
@@ -161,7 +176,8 @@ impl Space {
             taken += shared_used(share);
         }
         let shared = self.max.saturating_sub(guaranteed + reserve_of(self.max));
-        self.share(log).map_or(0, |share| share.guarantee + shared_used(share) + shared.saturating_sub(taken))
+        let free = shared.saturating_sub(taken).min(free_on_disk);
+        self.share(log).map_or(0, |share| share.guarantee + shared_used(share) + free)
     }
 
     /// Sets the size of all WALs from which on they keep no delivered segments, and returns the previous one.
@@ -237,6 +253,18 @@ mod tests {
         s.activate("traces", 1);
         assert_eq!(s.capacity("traces"), 200, "shared space that another WAL uses is not free");
         assert_eq!(s.reserve_bytes("logs"), alone.reserve_bytes("logs") / 2);
+    }
+
+    #[test]
+    fn a_wal_is_full_when_its_file_system_is() {
+        let s = Space::new(1600, &["logs"]);
+        s.set_used("logs", 300);
+        s.note_free_on_disk(200);
+        assert_eq!(s.capacity("logs"), 500);
+        s.set_used("logs", 450);
+        assert_eq!((s.capacity("logs"), s.pressure("logs").level), (500, Level::High85));
+        s.note_free_on_disk(10_000);
+        assert_eq!(s.capacity("logs"), 1500);
     }
 
     #[test]

@@ -35,6 +35,29 @@ fn all_arrive_once(setup: &Setup, sink: &Sink, sender: u32, count: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn the_lines_of_streams_beyond_the_limit_wait_and_do_not_count_as_sent() {
+    let _guard = shared().await;
+    let (setup, gateway, sink) = scenario(Loki { max_global_streams_per_user: 5, ..Loki::default() }).await;
+    accepted(&setup, "logs", &request("steady", &[line(STEADY, 0, 0, &[])]));
+    eventually("the steady stream exists", PROMPT, || arrived(&sink, RecordKind::Loki, STEADY).0 == 1);
+    // Each request has a quiet new stream, and the known one is the busiest.
+    for seq in 0..20 {
+        let new = request(&format!("new-{seq}"), &[line(GOOD, seq, 0, &[])]);
+        accepted(&setup, "logs", &[new, request("steady", &[line(STEADY, seq + 1, 2_000, &[])])].concat());
+    }
+
+    let problem = crate::problems::wait_for_problem(&setup, "stream_limit", "loki/logs");
+    assert!(problem.to_string().contains("max_global_streams_per_user"), "{problem:#}");
+    eventually("the steady stream loses nothing", PROMPT, || arrived(&sink, RecordKind::Loki, STEADY) == (21, 0));
+    assert!(gateway.destination("loki", "logs").sent <= 21 + 4);
+
+    sink.set(Settings::default());
+    all_arrive_once(&setup, &sink, GOOD, 20);
+    idle(&gateway, "loki", "logs");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_attribute_name_that_loki_rejects_blocks_no_other_record() {
     let _guard = shared().await;
     let (setup, gateway, sink) = scenario(Loki::default()).await;

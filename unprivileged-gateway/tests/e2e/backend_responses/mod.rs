@@ -8,6 +8,7 @@
 mod limits;
 mod logs;
 mod operator;
+mod partial_success;
 mod profiles;
 mod refusals;
 mod traces;

@@ -221,11 +221,12 @@ fn flood(setup: &Setup, is_full: impl Fn() -> bool) -> u64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn a_full_quarantine_stops_the_destination_and_loses_nothing() {
+async fn with_the_rule_to_wait_a_full_quarantine_stops_the_destination_and_loses_nothing() {
     let _guard = shared().await;
     let sink = sink().await;
     sink.fault(Fault { status: Some(400), stream: Some("service_name=\"cart\"".into()), ..Fault::default() });
-    let setup = Setup { storage_max: "32MiB".into(), ..Setup::default() }.loki("l", sink.loki, "");
+    let setup =
+        Setup { storage_max: "32MiB".into(), ..Setup::default() }.loki("l", sink.loki, "on_quarantine_full: wait");
     let gateway = setup.start();
     let sent = flood(&setup, || row(&gateway, "l")["quarantine_full"] == true);
     sink.fault(Fault::default());
@@ -256,6 +257,51 @@ async fn with_the_rule_to_drop_a_full_quarantine_keeps_its_records_and_stops_not
     sink.fault(Fault::default());
     command(&setup, &["wal", "quarantine", "replay"]);
     assert_eq!(arrived(&sink, RecordKind::Loki, BAD).0 + dropped, sent);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn the_oldest_rejected_records_give_way_and_are_counted() {
+    let _guard = shared().await;
+    let sink = sink().await;
+    sink.fault(Fault { status: Some(400), stream: Some("service_name=\"cart\"".into()), ..Fault::default() });
+    let setup = Setup { storage_max: "32MiB".into(), ..Setup::default() }.loki("l", sink.loki, "");
+    let gateway = setup.start();
+    let dropped = || setup.metric("bulkhead_dropped_records_total", "quarantine_full").unwrap_or_default() as u64;
+    let sent = flood(&setup, || dropped() > 0);
+    idle(&gateway, "loki", "l");
+    crate::problems::wait_for_problem(&setup, "records_dropped", "logs");
+
+    let good = request("shop", &lines(GOOD, 1, 0));
+    eventually("the WAL has space", PROMPT, || post(&setup, "logs", &good).status == 200);
+    eventually("a good line", PROMPT, || arrived(&sink, RecordKind::Loki, GOOD) == (1, 0));
+    sink.fault(Fault::default());
+    eventually("every line is replayed or counted", SETTLED, || {
+        command(&setup, &["wal", "quarantine", "replay"]);
+        arrived(&sink, RecordKind::Loki, BAD).0 + dropped() == sent
+    });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_backend_that_is_down_gives_up_what_the_other_has_and_gets_the_rest() {
+    let _guard = shared().await;
+    let (working, failing) = (sink().await, sink().await);
+    failing.fault(status(503, "down"));
+    let setup = Setup { storage_max: "16MiB".into(), ..Setup::default() };
+    let setup = setup.loki("working", working.loki, "where: { service: cart }").loki("failing", failing.loki, "");
+    let gateway = setup.start();
+    accepted(&setup, "logs", &request("only-failing", &lines(GOOD, 5, 0)));
+
+    let dropped = || gateway.destination("loki", "failing").dropped;
+    let sent = flood(&setup, || dropped() > 0);
+    eventually("the working backend gets all", SETTLED, || arrived(&working, RecordKind::Loki, BAD).0 == sent);
+    crate::problems::wait_for_problem(&setup, "records_dropped", "loki/failing");
+
+    failing.fault(Fault::default());
+    idle(&gateway, "loki", "failing");
+    assert_eq!(arrived(&failing, RecordKind::Loki, GOOD), (5, 0));
+    assert_eq!(arrived(&failing, RecordKind::Loki, BAD).0 + dropped(), sent);
 }
 
 /// Keeps its first connection open and responds there with 503, and passes later connections on to `backend`.

@@ -111,6 +111,26 @@ async fn a_held_back_share_is_released_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_rule_that_is_removed_during_an_outage_leaves_nothing_counted_as_filtered() {
+    let _guard = shared().await;
+    let backend = Backend::start();
+    backend.respond("-", 503);
+    let keys = "hold_back: { noise: { signal: logs, where: { line: '<<noise.*' } } }";
+    let mut setup = retaining().loki("logs", Some(backend.address), keys);
+    block_in_place(|| {
+        let gateway = setup.start();
+        send_lines(&setup, "shop/web", "INFO", (0..100).map(|n| if n < 60 { "<<noise>>" } else { "<<order>>" }.into()));
+        eventually("the outage shows", TIMEOUT, || !gateway.destination("loki", "logs").last_error.is_empty());
+
+        setup.loki[0].2.clear();
+        assert_eq!(crate::remote_write_input::reload(&setup).status, 200);
+        backend.respond("-", 200);
+        let ledger = finished(&gateway, "loki", "logs", 100);
+        assert_eq!((ledger.sent, ledger.unwanted, backend.count()), (100, 0, 100));
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_diff_of_a_file_warns_about_a_rule_that_hides_all_errors_of_a_service() {
     let _guard = shared().await;
     let backend = Backend::start();

@@ -50,6 +50,7 @@ fn a_few_seeds_of_each_mix_break_no_rule() {
         Scenario::with_fresh_first,
         Scenario::with_rare_syncs,
         Scenario::with_failing_disk,
+        Scenario::with_full_wal,
     ];
     for mix in mixes {
         for seed in 0..4 {
@@ -102,6 +103,15 @@ fn a_disk_that_fails_or_hangs_loses_no_intact_record() {
     for_each_seed("0..100", |seed| world::run(&Scenario::with_failing_disk(seed)).map(|run| total.add(&run)));
     println!("{total:?}");
     assert!(total.confirmed > 0);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_full_wal_costs_only_records_that_another_backend_has_confirmed() {
+    let mut total = world::Totals::default();
+    for_each_seed("0..100", |seed| world::run(&Scenario::with_full_wal(seed)).map(|run| total.add(&run)));
+    println!("{total:?}");
+    assert!(total.given_up > 0);
 }
 
 /// In this seed, delivery restarts after lines in several pieces have been quarantined.

@@ -3,6 +3,8 @@
 //! The rules:
 //! - **Nothing is lost.** An acknowledged record reaches each destination that wants it, or the quarantine, or is
 //!   counted as dropped by a rule or as damaged.
+//! - **Only confirmed records give way.** A record that is dropped for a full WAL was confirmed by another backend
+//!   before. One that leaves the quarantine by itself was rejected, or confirmed by another backend.
 //! - **Nothing is misdelivered.** A record goes only to a destination and a tenant that its settings have chosen at
 //!   some time since it was sent. Nothing of a tenant that has never failed is quarantined.
 //! - **Little is repeated.** A tenant that has never failed gets a record again only after a crash or a hand-over
@@ -35,6 +37,7 @@ struct Delivery {
     is_quarantined: bool,
     /// The time, the tenant and the process of the last confirmation.
     confirmed: Option<(Duration, String, usize)>,
+    first_confirmed_at: Option<Duration>,
     sum: Option<f64>,
 }
 
@@ -59,6 +62,9 @@ struct Backend {
     /// The records that the ledgers have counted as dropped by a rule, and as damaged.
     dropped: u64,
     damaged: u64,
+    /// The records that the ledgers have counted as dropped for a full WAL, and the time of the last increase.
+    given_up: u64,
+    given_up_at: Duration,
     /// If the backend is a core, the number after the last frame that it has of each origin.
     relayed_upto: BTreeMap<String, u64>,
     /// The time of the newest record that it has stored.
@@ -69,8 +75,8 @@ struct Backend {
 struct ProcessAccount {
     /// The weight of the records that each backend has confirmed to this process.
     confirmed: BTreeMap<usize, u64>,
-    /// The last counts of each ledger: dropped and damaged.
-    losses: BTreeMap<String, (u64, u64)>,
+    /// The last counts of each ledger: dropped, damaged and given up.
+    losses: BTreeMap<String, (u64, u64, u64)>,
 }
 
 /// An event after which confirmed records may be sent again.
@@ -335,6 +341,7 @@ impl Oracle {
 
     fn check_repeats(&mut self, process: usize, backend: usize, tenant: &str, ids: &[usize]) {
         for &id in ids {
+            self.records[id].deliveries[backend].first_confirmed_at.get_or_insert(now());
             let earlier = self.records[id].deliveries[backend].confirmed.replace((now(), tenant.to_owned(), process));
             let Some((at, _, earlier_process)) = earlier else {
                 if self.has_working_tenant(id, backend) {
@@ -392,6 +399,21 @@ impl Oracle {
         }
     }
 
+    /// Notes the records of an item in the quarantine that may be dropped before an operator has seen it.
+    pub(crate) fn may_leave_quarantine(&mut self, backend: usize, reason: &str, ids: &[usize]) {
+        let is_valid = ["tenant_failed", "too_many_tenants", "set_aside", "unaccounted"].contains(&reason);
+        for &id in ids {
+            if !is_valid || self.is_confirmed_elsewhere(id, backend, now()) {
+                self.records[id].deliveries[backend].is_quarantined = true;
+            }
+        }
+    }
+
+    fn is_confirmed_elsewhere(&self, id: usize, backend: usize, by: Duration) -> bool {
+        let mut others = self.records[id].deliveries.iter().enumerate().filter(|(other, _)| *other != backend);
+        others.any(|(_, delivery)| delivery.first_confirmed_at.is_some_and(|at| at <= by))
+    }
+
     pub(crate) fn refused(&mut self, id: usize, why: &str) {
         if (0..self.backends.len()).all(|backend| self.has_working_tenant(id, backend)) {
             self.violate(format!("refused although its tenant works: {:?}: {why}", self.record(id)));
@@ -417,13 +439,22 @@ impl Oracle {
                 _ => false,
             };
             let dropped = ledger.dropped.iter().filter(|(rule, _)| is_loss(rule)).map(|(_, records)| records).sum();
+            let given_up = ledger.dropped.get("wal_full").copied().unwrap_or_default();
+            if given_up > 0 && !any(|it| !it.waits_when_wal_is_full) {
+                self.violate(format!("{id} has given up records although it must wait: {ledger:?}"));
+            }
             let losses = &mut self.processes[process].losses;
-            let before =
-                losses.insert(format!("{id} {}", ledger.signal), (dropped, ledger.damaged)).unwrap_or_default();
+            let before = losses
+                .insert(format!("{id} {}", ledger.signal), (dropped, ledger.damaged, given_up))
+                .unwrap_or_default();
             // A ledger begins again when the address of its destination changes.
             let increase = |now: u64, before| now.checked_sub(before).unwrap_or(now);
             self.backends[backend].dropped += increase(dropped, before.0);
             self.backends[backend].damaged += increase(ledger.damaged, before.1);
+            if increase(given_up, before.2) > 0 {
+                self.backends[backend].given_up += increase(given_up, before.2);
+                self.backends[backend].given_up_at = now();
+            }
             if ledger.damaged > 0 && self.setbacks.is_empty() && !self.records.iter().any(|it| it.is_damaged) {
                 self.violate(format!("the ledger of {id} has damage that has not happened: {ledger:?}"));
             }
@@ -499,7 +530,9 @@ impl Oracle {
         for backend in 0..self.backends.len() {
             let missing = (0..self.records.len()).filter(|id| self.is_missing(*id, backend));
             let (damaged, intact): (Vec<usize>, Vec<usize>) = missing.partition(|id| self.records[*id].is_damaged);
-            let Backend { dropped, damaged: counted, .. } = self.backends[backend];
+            let Backend { dropped, damaged: counted, given_up, given_up_at, .. } = self.backends[backend];
+            let may_be_given_up = |id: &&usize| self.is_confirmed_elsewhere(**id, backend, given_up_at);
+            let dropped = dropped + given_up.min(intact.iter().chain(&damaged).filter(may_be_given_up).count() as u64);
             if intact.len() as u64 > dropped || (damaged.len() + intact.len()) as u64 > dropped + counted {
                 let first = self.record(intact.iter().chain(&damaged).copied().next().unwrap());
                 self.violate(format!(
@@ -513,6 +546,10 @@ impl Oracle {
     /// Returns the number of records that the ledgers have counted as damaged.
     pub(crate) fn damaged(&self) -> u64 {
         self.backends.iter().map(|backend| backend.damaged).sum()
+    }
+
+    pub(crate) fn given_up(&self) -> u64 {
+        self.backends.iter().map(|backend| backend.given_up).sum()
     }
 
     /// Returns the numbers of the records that a backend has confirmed, and of those in the quarantine.

@@ -276,6 +276,47 @@ impl Scenario {
         scenario
     }
 
+    /// Returns a run in which the backlog of the first backend outgrows the WAL, while the others get their records.
+    pub(crate) fn outgrowing_the_wal(protocols: &[Protocol], form: Form, seconds: u64) -> Scenario {
+        let mut scenario = Scenario::plain(protocols[0], form, 12, seconds);
+        let destination = |(at, protocol): (usize, &Protocol)| Destination::new(at, *protocol, Tenancy::ByNamespace);
+        scenario.settings.destinations = protocols.iter().enumerate().map(destination).collect();
+        scenario.settings.storage_bytes = 512 << 10;
+        scenario.load = Load { requests_per_s: 4.0, padding_max: 2_000, ..scenario.load };
+        scenario.faults.push(Fault { backend: 0, teams: None, seconds: 2..seconds, behaviour: Behaviour::Status(503) });
+        Scenario { expects_space: false, ..scenario }
+    }
+
+    /// Returns such a run with routes, tenants, rejected records, faults of all backends, and events.
+    pub(crate) fn with_full_wal(seed: u64) -> Scenario {
+        let rng = &mut Rng::with_seed(seed);
+        let form = pick(rng, &[Form::OtlpLogs, Form::FileLines, Form::Spans, Form::Gauges, Form::Deltas, Form::Scrape]);
+        let able: Vec<Protocol> = Protocol::HTTP.into_iter().filter(|protocol| protocol.carries(form)).collect();
+        let protocols: Vec<Protocol> = (0..pick(rng, &[2, 2, 3])).map(|_| pick(rng, &able)).collect();
+        let seconds = rng.u64(60..110);
+        let mut scenario = Scenario::outgrowing_the_wal(&protocols, form, seconds);
+        let (backends, teams) = (protocols.len(), scenario.load.teams);
+
+        for destination in &mut scenario.settings.destinations {
+            destination.tenancy = random_tenancy(rng);
+            destination.excluded_team = rng.bool().then(|| rng.u32(..teams));
+            destination.waits_when_wal_is_full = one_in(rng, 12);
+        }
+        scenario.load.is_mixed = rng.bool();
+        scenario.load.poison_per_mille = if one_in(rng, 6) { 5 } else { 0 };
+        scenario.load.invalid_per_mille = if one_in(rng, 4) { pick(rng, &[50, 500]) } else { 0 };
+        scenario.faults.extend((0..rng.u8(..3)).map(|_| random_fault(rng, backends, teams, seconds)));
+
+        scenario.members = pick(rng, &[1, 1, 1, 2]);
+        let kinds: Vec<u8> = (0..2).map(|_| rng.u8(..18)).collect();
+        for _ in 0..rng.u8(..4) {
+            let (second, member) = (rng.u64(1..seconds), rng.usize(..scenario.members));
+            scenario.events.push((second, member, random_event(rng, &kinds, backends, teams)));
+        }
+        scenario.events.sort_by_key(|(second, ..)| *second);
+        Scenario { seed, ..scenario }
+    }
+
     fn with_one_destination(rng: &mut Rng, teams: u32, seconds: u64) -> Scenario {
         let form = pick(rng, &[Form::OtlpLogs, Form::OtlpLogs, Form::Spans, Form::Gauges, Form::Deltas]);
         let protocols: Vec<Protocol> = Protocol::HTTP.into_iter().filter(|protocol| protocol.carries(form)).collect();

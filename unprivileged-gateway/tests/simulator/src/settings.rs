@@ -75,6 +75,7 @@ pub(crate) struct Destination {
     pub(crate) patience_s: u64,
     pub(crate) max_age_s: Option<u64>,
     pub(crate) drops_when_quarantine_is_full: bool,
+    pub(crate) waits_when_wal_is_full: bool,
     pub(crate) fresh_first_s: Option<u64>,
     pub(crate) max_rate: Option<u64>,
 }
@@ -94,6 +95,7 @@ impl Destination {
             patience_s: 3_600,
             max_age_s: None,
             drops_when_quarantine_is_full: false,
+            waits_when_wal_is_full: false,
             fresh_first_s: None,
             max_rate: None,
         }
@@ -164,6 +166,9 @@ impl Destination {
         }
         if self.drops_when_quarantine_is_full {
             section["on_quarantine_full"] = "drop".into();
+        }
+        if self.waits_when_wal_is_full {
+            section["on_wal_full"] = "wait".into();
         }
         section
     }

@@ -83,6 +83,41 @@ fn a_backlog_follows_its_destination_to_a_member_with_other_settings() {
 }
 
 #[test]
+fn a_backend_that_is_down_stops_no_other_and_keeps_what_only_it_gets() {
+    for (protocol, form) in [(Protocol::RemoteWrite, Form::Scrape), (Protocol::Loki, Form::FileLines)] {
+        let mut scenario = Scenario::outgrowing_the_wal(&[protocol, protocol], form, 120);
+        scenario.settings.destinations[1].excluded_team = Some(3);
+        scenario.load.is_mixed = true;
+        scenario.events.push((40, 0, Event::Restart(0, Change::Timeout)));
+        let totals = run(&scenario);
+        assert!(totals.given_up > 100 && totals.refused == 0, "{form:?}");
+    }
+}
+
+#[test]
+fn a_full_wal_refuses_records_if_no_backend_works_or_a_destination_must_wait() {
+    let one_is_down = Scenario::outgrowing_the_wal(&[Protocol::Otlp, Protocol::Otlp], Form::Spans, 90);
+    let mut both_are_down = one_is_down.clone();
+    both_are_down.faults.push(Fault { backend: 1, teams: None, seconds: 0..90, behaviour: Behaviour::Unreachable });
+    let mut must_wait = one_is_down;
+    must_wait.settings.destinations[0].waits_when_wal_is_full = true;
+
+    for scenario in [both_are_down, must_wait] {
+        let totals = run(&scenario);
+        assert!(totals.given_up == 0 && totals.refused > 0);
+    }
+}
+
+#[test]
+fn rejected_records_do_not_stop_valid_ones() {
+    let mut scenario = Scenario::plain(Protocol::Otlp, Form::OtlpLogs, 3, 150);
+    scenario.settings.storage_bytes = 512 << 10;
+    scenario.load = Load { requests_per_s: 5.0, padding_max: 2_000, invalid_per_mille: 500, ..scenario.load };
+    let totals = run(&scenario);
+    assert!(totals.refused == 0 && totals.quarantined > 600);
+}
+
+#[test]
 fn data_points_that_return_to_their_member_arrive() {
     let plain = Scenario { members: 2, ..Scenario::plain(Protocol::RemoteWrite, Form::Gauges, 1, 40) };
     let mut scenario = with_fault(plain, None, 0..40, Behaviour::Status(503));

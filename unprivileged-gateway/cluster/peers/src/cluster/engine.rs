@@ -97,9 +97,10 @@ impl Engine {
         let cluster = self.cluster.clone();
         let Some(membership) = &cluster.0.membership else { return };
         tracing::info!("cluster: this member is {} at {}", cluster.0.me, self.addr);
-        let mut endpoint = JoinSet::new();
+        let mut tasks = JoinSet::new();
+        tasks.spawn(cluster.clone().ask_for_older_samples());
         if let Some(listener) = self.listener.take() {
-            endpoint.spawn(transport::serve(listener, cluster.clone()));
+            tasks.spawn(transport::serve(listener, cluster.clone()));
         }
         let mut buffer = [0; PACKET_BYTES_MAX + 1];
         while !stopped.is_cancelled() {

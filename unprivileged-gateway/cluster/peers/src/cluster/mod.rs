@@ -13,6 +13,7 @@ mod engine;
 mod events;
 mod first_lists;
 mod key_file;
+mod older_samples;
 mod owners;
 mod seeds;
 mod status;
@@ -92,6 +93,7 @@ pub struct HandOverInfo {
     /// The UDP port of the hand-over listener, or 0 if there is none.
     pub port: u16,
     pub orphans: OrphanedLogs,
+    pub store: store::Store,
     /// The ID of this member's disk, if that goes away with the member.
     pub ephemeral_disk: Option<String>,
     /// Returns the records and stored bytes that would remain on this member's volume if it exited now.
@@ -269,6 +271,13 @@ impl Cluster {
         self.0.membership.is_none()
     }
 
+    /// Whether other members may run on other machines, which is not so if this one is reached on loopback.
+    pub fn may_span_machines(&self) -> bool {
+        let table = self.0.table.load();
+        let is_local = |member: &Member| member.is_self && member.info.addr.ip().to_canonical().is_loopback();
+        !self.is_alone() && !table.members.iter().any(is_local)
+    }
+
     /// Lets this member own targets. It is called once the configuration is served.
     pub fn activate(&self) {
         if let Some(membership) = &self.0.membership {
@@ -400,6 +409,7 @@ impl Cluster {
             let (batch, ticket) = calls.map_err(|why| membership.refused(from, why)).ok()?;
             let is_accepted = match batch.first() {
                 Some(&first_lists::QUESTION) => first_lists::answer(&batch, &self.0.missing_lists.names()),
+                Some(&older_samples::QUESTION) => self.has_older_samples(&batch).await,
                 _ => self.receive_calls(&batch).await,
             };
             return Some(membership.node.lock().seal_receipt(ticket, is_accepted));
@@ -436,6 +446,9 @@ impl Cluster {
             );
         }
         let moved = !Arc::ptr_eq(&before.ring, &table.ring) || before.idle.is_some() != table.idle.is_some();
+        if moved && table.idle.is_none() {
+            self.expect_new_targets();
+        }
         self.0.table.store(Arc::new(table));
         if moved {
             self.0.changes.send_modify(|count| *count += 1);

@@ -88,7 +88,7 @@ impl Cluster {
         let mut owned = HashMap::<&str, usize>::new();
         let mut targets = 0;
         self.each_target(|job, target| {
-            if job.settings.clustered {
+            if job.shares(target) {
                 targets += 1;
                 if let Some(owner) = ring.owner(target.key) {
                     *owned.entry(owner).or_default() += 1;
@@ -235,7 +235,7 @@ impl Cluster {
             if !labels.is_empty() && labels.iter().all(has) {
                 total += 1;
                 if matches.len() < MATCHES_MAX {
-                    let clustered = job.settings.clustered;
+                    let clustered = job.shares(target);
                     let url = target.masked_url();
                     let labels = config::SecretMask::default().apply(&target.labels.to_string());
                     let owner = if clustered { owner(target.key) } else { None };

@@ -136,7 +136,16 @@ impl HandOverListener {
             let UndeliveredRest { records, bytes, .. } = waiting(&store);
             (records, bytes)
         };
-        Ok((listener, HandOverInfo { port, orphans, ephemeral_disk, backlog: Box::new(backlog) }))
+        Ok((
+            listener,
+            HandOverInfo {
+                port,
+                orphans,
+                store: parts.intake.store().clone(),
+                ephemeral_disk,
+                backlog: Box::new(backlog),
+            },
+        ))
     }
 }
 

@@ -113,7 +113,8 @@ fn exclude_nodes(destination: &mut Map) {
         Some(_) => return,
     };
     conditions.at(&["source"]).put("not", Yaml::text(excluded));
-    conditions.note("source", "keeps the lines of the nodes out, if `collector.sendThroughGateway` is set");
+    conditions
+        .note("source", "keeps the lines of the nodes out, which the collector pods send through the gateway pods");
 }
 
 /// Returns the kind and the name of each destination. Offered metrics are a port of their workload, and never move.

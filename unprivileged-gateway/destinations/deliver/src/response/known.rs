@@ -130,6 +130,8 @@ pub(super) const KNOWN: &[Known] = {
             SKIPPED, "raise `max_native_histogram_buckets`"),
         known(Mimir, ERRORS, &["err-mimir-invalid-native-histogram-schema", "err-mimir-native-histogram-"], SKIPPED,
             "correct the sender"),
+        known(Mimir, BAD_REQUEST, &["invalid temporality and type combination"], SKIPPED,
+            "use a `remote_write` destination, which adds deltas up"),
         known(Mimir, ERRORS, &["err-mimir-exemplar-", "err-mimir-metadata-missing-metric-name"], EXTRAS, ""),
         known(Mimir, ERRORS, &["err-mimir-metric-name-too-long", "err-mimir-unit-too-long"], EXTRAS,
             "raise `max_metadata_length`"),

@@ -9,7 +9,7 @@ use config::SecretMask;
 use http::HeaderMap;
 use known::{Backend, Effect, Known};
 use net::http::{NoReply, RESPONSE_BYTES_MAX, Reply, Stage, one_line};
-use retry::{Failed, Failure, Invalid, Meaning, Status};
+use retry::{Cause, Failed, Failure, Invalid, Meaning, Status};
 use std::time::{Duration, SystemTime};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -17,6 +17,8 @@ use xxhash_rust::xxh3::xxh3_64;
 const SEARCHED_BYTES: usize = 64 << 10;
 /// A body up to this size, such as `OK`, is not a web page, although some frameworks label it as HTML.
 const WORD_BYTES_MAX: usize = 16;
+/// The value of [`Response::rejected`] if a response reports rejected records without their number.
+const UNCOUNTED: u64 = u64::MAX;
 pub(crate) const TOO_LONG: &str = "the response is longer than 4 MiB";
 
 #[derive(Clone, Debug)]
@@ -32,10 +34,13 @@ pub(crate) struct Response {
     pub(crate) message: String,
     /// Whether the body was too long to be read to its end. Such a response confirms no record.
     pub(crate) is_truncated: bool,
-    /// The description for users: the status, the URL and the message. It is empty for a plain success.
+    /// The description for users: the status, the URL and the message. It is empty for a success without a
+    /// message.
     pub(crate) text: String,
     /// The number of records that an OTLP backend rejected in a partial success.
     pub(crate) rejected: u64,
+    /// Whether it accepts all records, and has a message about them.
+    pub(crate) is_warning: bool,
     /// How far the request got.
     pub(crate) stage: Stage,
 }
@@ -60,6 +65,7 @@ impl Response {
             is_truncated: false,
             text: String::new(),
             rejected: 0,
+            is_warning: false,
             stage: Stage::Sent,
         }
     }
@@ -123,6 +129,22 @@ impl Response {
         self.meaning == Meaning::Success && self.rejected == 0
     }
 
+    /// Adds what OTLP's partial success says. Some versions of Mimir name an error there, and count no record.
+    pub(crate) fn note_partial_success(&mut self, rejected: u64, message: String, backends: &[Backend]) {
+        // The same text comes with status 400 if the backend rejects the whole request.
+        self.known = Response::new(Status::Http(400), message.as_bytes(), backends).known;
+        let effect = self.known.map(|known| known.effect);
+        let names_error = matches!(effect, Some(Effect::Invalid(_, invalid)) if invalid.cause != Cause::Extras);
+        self.rejected = if rejected == 0 && names_error { UNCOUNTED } else { rejected };
+        self.is_warning = self.rejected == 0 && !message.is_empty();
+        self.message = message;
+    }
+
+    /// Whether a success may have stored some of the `items` of its request.
+    pub(crate) fn is_any_stored(&self, items: u64) -> bool {
+        self.rejected < items || self.rejected == UNCOUNTED
+    }
+
     /// Sets [`Response::text`].
     pub(crate) fn describe(&mut self, url: &str, mask: &SecretMask) {
         let url = config::mask_url(url);
@@ -133,6 +155,9 @@ impl Response {
             Status::NoResponse | Status::NotSent if message.contains(&url) => message,
             Status::NoResponse | Status::NotSent | Status::Other => format!("{url}: {message}"),
         };
+        if self.rejected == UNCOUNTED {
+            self.text += "; it has stored an unknown part of these records";
+        }
         if let Some(known) = self.known.filter(|known| !known.cure.is_empty()) {
             self.text += &format!(" (to end this, {})", known.cure);
         }

@@ -79,6 +79,10 @@ impl DestinationLoop {
         let mut over_share = BTreeSet::new();
         for name in &lagging {
             let Some(tenant) = self.tenants.get(name) else { continue };
+            // Space is then freed by dropping its records, and its senders must still reach the other backend.
+            if tenant.first_unfinished().is_some_and(|seq| self.setup.backlog.may_give_up(seq..seq + 1)) {
+                continue;
+            }
             // The lagging tenants have equal shares, so each is judged as if all of them were of its size.
             let in_wal = bytes_in_wal(tenant) * lagging.len() as u64;
             let given_up = tenant.health.given_up_bytes * lagging.len() as u64;

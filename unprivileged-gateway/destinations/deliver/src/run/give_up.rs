@@ -12,9 +12,8 @@ use crate::push::Push;
 use retry::{Engine, Request, Settled};
 use std::time::{Duration, Instant};
 use store::Outcome;
+use store::quarantine::{SET_ASIDE, TENANT_FAILED};
 
-/// The reason of records whose tenant failed for too long.
-const TENANT_FAILED: &str = "tenant_failed";
 /// A recovery after this long without an accepted request ends an outage of the whole destination.
 const OUTAGE_FROM: Duration = Duration::from_secs(60);
 /// The patience once the WAL has reached its first warning level.
@@ -117,7 +116,9 @@ impl DestinationLoop {
 
     fn quarantine_given_up(&mut self, name: &TenantName, push: &Push) {
         let Some(health) = self.tenants.get_mut(name).map(|tenant| &mut tenant.health) else { return };
-        health.given_up_bytes += push.body_bytes();
+        if !self.setup.backlog.may_give_up(push.seqs.clone()) {
+            health.given_up_bytes += push.body_bytes();
+        }
         // One record is kept, with which `disk_share` tests whether the destination accepts the tenant again.
         if health.has_failed && health.sample.is_none() && push.counted_items() > 0 {
             let (mut sample, _) = retry::take_record(push, push.records().len().saturating_sub(1));
@@ -159,6 +160,6 @@ impl DestinationLoop {
 
     pub(super) fn set_aside(&mut self, name: &TenantName, push: &Push) {
         let text = "set aside by an operator because the destination kept failing on these records";
-        self.reject(name, push, "set_aside", text, push.items);
+        self.reject(name, push, SET_ASIDE, text, push.items);
     }
 }

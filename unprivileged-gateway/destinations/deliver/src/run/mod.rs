@@ -10,7 +10,7 @@
 //! pushes. The retry engines decide what to [`send`] and when, and [`outcome`] counts what they return.
 //!
 //! Invariant: the cursor passes a record only when the [`tracker`] has its outcome: the backend has confirmed it, the
-//! quarantine has synced it, or an operator's rule has dropped it.
+//! quarantine has synced it, or a rule has dropped it.
 //!
 //! A line of a file may begin in one frame and end in another. The cursor then stays where the line began and
 //! `sent_upto` records how far delivery got. After a restart, the frames in between are read only for unfinished lines.
@@ -265,6 +265,7 @@ impl DestinationLoop {
         self.find_unaccounted(given_upto);
         self.reading.note_unfinished(self.tracker.first_unfinished().min(given_upto));
         if let Some(step) = self.tracker.step(given_upto) {
+            self.setup.backlog.note_confirmed(&step);
             self.reading.pass(&step, self.main.position.seq);
         }
     }
@@ -376,6 +377,7 @@ impl DestinationLoop {
 
         let awaited = self.awaited_commit(now);
         let mut batches = self.setup.shard().committer.batches();
+        let ledger = self.setup.ledger.clone();
         let setup = &mut self.setup;
         tokio::select! {
             biased;
@@ -387,6 +389,7 @@ impl DestinationLoop {
                 self.idle_lines.append(&setup.log, now_ns());
             }
             () = timer(window_ends, now) => self.window_timer.append(setup.shard()),
+            () = ledger.save_requested() => self.pass_segment(),
             Some(done) = work.next(), if !work.is_empty() => self.done(done),
             () = timer(Some(due), now) => {}
         }

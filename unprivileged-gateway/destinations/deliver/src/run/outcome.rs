@@ -20,6 +20,7 @@ use net::http::Stage;
 use retry::{Failure, Fate, Invalid, Meaning, Settled, Throttle, Ticket, Verdict};
 use std::collections::BTreeSet;
 use std::time::Duration;
+use store::moved_targets::REPEATED_AFTER_CRASH;
 use store::{Outcome, QuarantineItem};
 
 /// The reason of records that were over the limit of their stream for too long.
@@ -28,6 +29,8 @@ const STREAM_LIMITED: &str = "stream_limited";
 const UNCONFIRMED: &str = "unconfirmed";
 /// Samples get this many times more of the quarantine if it is unknown whether the backend has the valid ones.
 const UNKNOWN_RESPONSE_FACTOR: u64 = 10;
+/// The maximum number of streams of a tenant that wait until the backend has room for them. Each is read separately.
+const WAITING_STREAMS_MAX: usize = 128;
 /// The destination counts as refusing after this many failed trials, because the first may have hit invalid records.
 const REFUSED_AFTER_TRIALS: u32 = 4;
 
@@ -189,7 +192,20 @@ impl DestinationLoop {
             // This makes `described.text`, which is shown to operators, from the message about these records.
             self.setup.connection.describe(&mut described);
 
+            if matches!(remedy, Remedy::Later(_)) {
+                self.report_stream_limit(name, response);
+            }
+            let waiting_streams = self.tenants.get(name).map_or(0, Tenant::limited_streams);
+            let is_waiting = |stream: &String| self.tenants.get(name).is_some_and(|it| it.is_limited(stream));
+            let has_room =
+                waiting_streams + push.streams.len() <= WAITING_STREAMS_MAX || push.streams.iter().all(is_waiting);
+
             match remedy {
+                Remedy::Later(throttle) if has_room => {
+                    self.limit_streams(name, &push.streams, &described.text);
+                    again.push((push, Some(throttle)));
+                }
+                Remedy::Later(_) => self.reject(name, &push, reason, &described.text, push.items),
                 Remedy::None => self.reject(name, &push, reason, &described.text, push.items),
                 Remedy::Again => again.push((push, None)),
                 Remedy::Reduced => {
@@ -214,23 +230,23 @@ impl DestinationLoop {
     /// Omits streams that Loki has rate-limited from the next portions of their tenant.
     fn limit_streams(&mut self, name: &TenantName, streams: &[String], answer: &str) {
         // Omitted entries are read again as one range, which must not include a gap. The engine still paces them.
-        let Some(Tenant { limited, .. }) = self.tenants.get_mut(name).filter(|it| it.first_gap().is_none()) else {
-            return;
-        };
-        let is_new = |stream: &&String| !limited.iter().any(|limited| limited.streams.contains(*stream));
-        let streams: BTreeSet<String> = streams.iter().filter(is_new).cloned().collect();
+        let Some(tenant) = self.tenants.get_mut(name).filter(|it| it.first_gap().is_none()) else { return };
+        let streams: BTreeSet<String> = streams.iter().filter(|stream| !tenant.is_limited(stream)).cloned().collect();
         let Some(stream) = streams.first() else { return };
         let destination = &self.setup.id;
         let signal = self.setup.signal;
         tracing::warn!(%destination, %signal, stream, answer, "stream exceeds Loki's limit; delaying its records");
-        limited.push(LimitedStreams { streams: streams.into(), behind: None });
+        tenant.limited.push(LimitedStreams { streams: streams.into(), behind: None });
     }
 
     fn stored(&mut self, name: &TenantName, push: &Push, response: &Response, named_items: u64) {
         let rejected = response.rejected.min(push.items);
         if rejected > 0 {
             // OTLP does not identify the rejected records, so the whole request is kept.
-            self.reject(name, push, response.reason(), &response.text, rejected);
+            let bytes_max = if response.is_any_stored(push.items) { self.setup.unconfirmed_bytes } else { u64::MAX };
+            self.reject_within(bytes_max, name, push, response.reason(), &response.text, rejected);
+        } else if response.is_warning {
+            self.report_warning(response);
         }
         let bytes = push.body_bytes();
         if let Some(newest_ns) = push.target_parts().iter().map(|part| part.received_at_ns).max() {
@@ -242,7 +258,7 @@ impl DestinationLoop {
 
     /// Quarantines a refused request whose faulty records were not found. If the backend may have stored the others,
     /// the request is dropped once the quarantine has a certain size. A lasting limit of the backend would otherwise
-    /// fill the quarantine, and so stop the destination.
+    /// fill the quarantine with copies of what the backend has.
     fn unconfirmed(&mut self, name: &TenantName, push: &Push, response: &Response) {
         let (bytes_max, remark) = match response.meaning {
             Meaning::Invalid(_) if response.invalid.is_rest_stored => {
@@ -256,13 +272,27 @@ impl DestinationLoop {
             _ => (u64::MAX, ""),
         };
         let text = &format!("{}{remark}", response.text);
+        self.reject_within(bytes_max, name, push, UNCONFIRMED, text, push.items);
+    }
+
+    /// Like [`Self::reject`], but the items are dropped if the quarantine has reached a size.
+    fn reject_within(
+        &mut self,
+        bytes_max: u64,
+        name: &TenantName,
+        push: &Push,
+        reason: &'static str,
+        text: &str,
+        items: u64,
+    ) {
         if self.setup.store.quarantine().log().stats().bytes < bytes_max {
-            return self.reject(name, push, UNCONFIRMED, text, push.items);
+            return self.reject(name, push, reason, text, items);
         }
 
+        let items = items.min(push.counted_items());
         self.setup.ledger.account().remote.failed(push.tally());
-        self.setup.ledger.rejected(UNCONFIRMED, push.counted_items(), text, &push.source());
-        self.count(name, push.portion, Outcome::Dropped(UNCONFIRMED), push.counted_items());
+        self.setup.ledger.rejected(reason, items, text, &push.source());
+        self.count(name, push.portion, Outcome::Dropped(reason), items);
     }
 
     /// Quarantines a request unchanged. `items` is the number of its items that count as rejected.
@@ -270,6 +300,11 @@ impl DestinationLoop {
         // Remote write has counters of its own, and only its requests have target parts.
         if !push.target_parts().is_empty() {
             self.setup.ledger.account().remote.failed(push.tally());
+        }
+        let moved_targets = self.setup.store.moved_targets();
+        if reason == "out_of_order" && moved_targets.may_be_repeats(&self.setup.id, push.seqs.end) {
+            // Another member has sent newer samples of these targets since the crash.
+            return self.count(name, push.portion, Outcome::Dropped(REPEATED_AFTER_CRASH), push.counted_items());
         }
         if push.content == Content::StartZeros {
             // The receiver has the series. The zeros are not records, and a replay would look like a reset.
@@ -307,7 +342,9 @@ fn has_stored_any(verdict: &Verdict<Push>) -> bool {
 fn verdict_of(push: &Push, response: &Response, is_first_delivery: bool) -> Verdict<Push> {
     match response.meaning {
         Meaning::Success if response.rejected == 0 => Verdict::Stored,
-        Meaning::Success => Verdict::PartlyStored { is_any_stored: response.rejected < push.items, again: Vec::new() },
+        Meaning::Success => {
+            Verdict::PartlyStored { is_any_stored: response.is_any_stored(push.items), again: Vec::new() }
+        }
         Meaning::Invalid(_) if is_first_delivery => {
             Verdict::Invalid(Invalid { may_be_repeat: false, ..response.invalid })
         }

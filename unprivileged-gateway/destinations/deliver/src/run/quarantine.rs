@@ -52,6 +52,9 @@ impl DestinationLoop {
     /// Queues an item. `last_frame` is the last frame that has any of its records.
     pub(super) fn quarantine(&mut self, mut item: QuarantineItem, last_frame: u64, owner: Owner) {
         self.setup.backlog.report_rejection(&item);
+        if self.setup.backlog.may_give_up(item.seq()..last_frame + 1) {
+            item.note_confirmed_elsewhere();
+        }
 
         let bytes = item.bytes() as usize + ITEM_OVERHEAD_BYTES;
         match &owner {

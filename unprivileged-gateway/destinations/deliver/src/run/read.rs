@@ -20,6 +20,7 @@ use super::{DestinationLoop, Setup};
 use process::route::{Recipients, Target};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
+use store::quarantine::TOO_MANY_TENANTS;
 use store::reader::router::Parts;
 use store::saved_state::READ_RETRY_DELAY;
 use store::{Outcome, QuarantineItem};
@@ -32,9 +33,8 @@ const LINGER_MAX: Duration = Duration::from_secs(1);
 const LINGER_BYTES: u64 = 64 << 10;
 /// The reader is late once it has had records to read for this long. It then waits for no tenant.
 const LATE_AFTER: Duration = Duration::from_secs(1);
-/// The reasons of records that are quarantined without being sent.
+/// The reason of records whose tenant has an invalid name.
 const INVALID_TENANT: &str = "invalid_tenant";
-const TOO_MANY_TENANTS: &str = "too_many_tenants";
 
 /// When the main reader reads next.
 #[derive(Clone, Copy)]
@@ -355,11 +355,16 @@ impl DestinationLoop {
         self.tracker.add(end, counted.map(|frame| u64::from(frame.items)).sum(), stored_bytes(&frames), now);
 
         let start = self.main.position.clone();
-        let (Slice { parts, finished, surplus }, admitted) = self.slice_and_admit(frames, &start, end, now);
+        let (Slice { parts, finished, filtered, surplus, excluded }, admitted) =
+            self.slice_and_admit(frames, &start, end, now);
         self.tracker.expect(last, surplus);
+        for frame in excluded {
+            self.tracker.exclude(frame);
+        }
         for (outcome, records) in finished {
             self.tracker.finish(last, outcome, records);
         }
+        self.tracker.filter(last, filtered);
         // Without a router the encoder assembles the lines, and knows only later which of them stay open.
         if self.slicer.router.is_some() || parts.is_empty() {
             self.hold_open_lines(last);
@@ -480,6 +485,7 @@ impl DestinationLoop {
             for (_, tenant) in self.tenants.iter() {
                 tenant.pass(position);
             }
+            self.setup.ledger.note_state_saved(segment);
         }
     }
 }

@@ -4,8 +4,13 @@
 
 use super::DestinationLoop;
 use super::tenant::Tenant;
+use crate::response::Response;
 use std::time::{Duration, Instant};
+use telemetry::problems::{EVENT_LIFETIME, Finding, Kind, sentence};
 use telemetry::{FailingTenant, Suspects, unix_ms};
+
+/// The minimum interval between two lines of the process log about the warnings of a backend.
+const WARN_EVERY: Duration = Duration::from_secs(60);
 
 /// A failure that is not in the ledger yet, with its text.
 pub(super) enum Unreported {
@@ -19,6 +24,7 @@ pub(super) struct Reports {
     pub(super) failure: Option<Unreported>,
     /// Whether the last report had anything that a later one must take back.
     pub(super) has_problems: bool,
+    warned_at: Option<Instant>,
 }
 
 impl DestinationLoop {
@@ -35,6 +41,31 @@ impl DestinationLoop {
             Unreported::Refused(text) => ledger.refused(text, pause),
         }
         true
+    }
+
+    /// Reports the text with which a backend has accepted a request.
+    pub(super) fn report_warning(&mut self, response: &Response) {
+        let (destination, signal, now) = (&self.setup.id, self.setup.signal, telemetry::now());
+        if self.reports.warned_at.is_none_or(|at| now >= at + WARN_EVERY) {
+            self.reports.warned_at = Some(now);
+            tracing::warn!(%destination, %signal, answer = response.text, "destination accepted records with a warning");
+        }
+        let text = format!("it has accepted {signal} with a warning: {}", response.text);
+        self.note_problem(Kind::DestinationWarns, &text, response);
+    }
+
+    pub(super) fn report_stream_limit(&self, tenant: &str, response: &Response) {
+        let whose =
+            if tenant.is_empty() { "its limit".to_owned() } else { format!("the limit of the tenant {tenant}") };
+        let text = format!("it has reached {whose} of streams, so the lines of new ones wait or go to quarantine");
+        self.note_problem(Kind::StreamLimit, &text, response);
+    }
+
+    fn note_problem(&self, kind: Kind, text: &str, response: &Response) {
+        let cure = response.known.map(|known| known.cure).filter(|cure| !cure.is_empty());
+        let remedy = sentence(cure.unwrap_or("look the text up in the backend's manual"));
+        let finding = Finding::new(kind, self.setup.id.as_str(), text, remedy);
+        self.setup.store.telemetry().problems().note(finding, EVENT_LIFETIME);
     }
 
     /// Returns the tenants that fail while others work, and that have a backlog or whose senders are refused.

@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Instant;
 use store::Outcome;
+use store::quarantine::UNACCOUNTED;
 use store::reader::router::Parts;
 use store::saved_state::READ_RETRY_DELAY;
 use wal::{Frame, Reader};
@@ -25,8 +26,6 @@ use wal::{Frame, Reader};
 const SMALL_READ_BYTES: usize = 256 << 10;
 /// The number of readers that are kept open. Reads alternate between the oldest and the newest backlog.
 const READERS_MAX: usize = 2;
-/// The reason of records whose outcome is missing.
-const UNACCOUNTED: &str = "unaccounted";
 
 #[derive(Default)]
 pub(super) struct Rereads {

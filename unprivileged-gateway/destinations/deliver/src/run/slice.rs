@@ -55,9 +55,13 @@ pub(super) struct Slice {
     pub(super) parts: Parts,
     /// The outcomes of the records that are in no part, or that are done.
     pub(super) finished: Vec<(Outcome, u64)>,
+    /// The number of further records that the destination's conditions do not select.
+    pub(super) filtered: u64,
     /// The number of records after routing minus that in the frames. They differ because a line may have several
     /// pieces in the WAL, and may end in a later frame.
     pub(super) surplus: i64,
+    /// The frames that are before the cursor, or were never in this destination's backlog.
+    pub(super) excluded: Vec<u64>,
 }
 
 impl Slice {
@@ -85,7 +89,7 @@ pub(super) struct Slicer {
     pub(super) cursor: u64,
     /// An earlier run has sent the lines that end before this position.
     pub(super) sent_upto: u64,
-    /// An earlier run has counted the records that nobody gets up to this position.
+    /// An earlier run has counted the excluded and the merged records up to this position.
     pub(super) counted_upto: u64,
     /// Before this position, a stage may have changed records after they were routed.
     pub(super) hidden_upto: Cell<u64>,
@@ -128,9 +132,7 @@ impl Slicer {
         }
 
         let unwanted = split.parts.remove(&Target::Unwanted).unwrap_or_default();
-        for frame in unwanted.iter().filter(|frame| !self.is_done(frame)) {
-            slice.finish(self.unless_counted(Outcome::Unwanted, frame), frame);
-        }
+        slice.filtered = self.records(&unwanted);
         if self.purpose() == Purpose::Route {
             let first_seq = start.first_needed_frame().unwrap_or(start.seq);
             for part in split.parts.values_mut().flatten() {
@@ -174,6 +176,9 @@ impl Slicer {
     ) -> Vec<Frame> {
         // This also adapts the frame to a renamed destination, so every frame needs the call.
         let excluded_as = exclusion(&self.recipient, &mut frame);
+        if frame.seq < self.cursor || excluded_as.is_some() {
+            slice.excluded.push(frame.seq);
+        }
         if frame.seq < self.cursor {
             return self.for_state_unless_foreign(frame);
         }

@@ -369,6 +369,14 @@ impl Tenant {
     pub(super) fn end_limits(&mut self) {
         self.limited.retain(|limited| limited.behind.is_some() || limited.is_sending(&self.engine));
     }
+
+    pub(super) fn limited_streams(&self) -> usize {
+        self.limited.iter().map(|limited| limited.streams.len()).sum()
+    }
+
+    pub(super) fn is_limited(&self, stream: &str) -> bool {
+        self.limited.iter().any(|limited| limited.streams.contains(stream))
+    }
 }
 
 #[cfg(test)]

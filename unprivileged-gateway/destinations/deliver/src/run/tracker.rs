@@ -11,15 +11,30 @@
 //! For example, 10 data points become 14 samples. When 6 samples are confirmed, the other 8 may belong to 8 different
 //! points, so only 2 records count as sent. When all 14 are confirmed, 10 do.
 //!
+//! Records that the destination's conditions *filter* are counted only when the cursor passes them, because a reload
+//! before then may select them.
+//!
 //! A line of a file is *open* after a batch if it ends in a later one. The cursor must stay before its beginning.
 
+use metrics::remote_write::{HISTOGRAMS_OFF, RELABELLED};
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Instant;
-use store::{Counts, CursorStep, Outcome};
+use store::{Counts, Coverage, CursorStep, Outcome};
+use telemetry::destination::NOT_OTLP;
 
 /// Once there are this many batches, adjacent ones without a [`CursorTracker::hold`] are merged.
 const MERGE_FROM: usize = 256;
+/// A batch with more separate ranges of excluded frames counts as unconfirmed.
+const EXCLUDED_MAX: usize = 256;
+
+fn coverage_of(outcome: Outcome) -> Coverage {
+    match outcome {
+        Outcome::Sent | Outcome::Unwanted => Coverage::Selected,
+        Outcome::Dropped(RELABELLED | HISTOGRAMS_OFF | NOT_OTLP) => Coverage::Encoded,
+        Outcome::Earlier | Outcome::Dropped(_) | Outcome::Damaged | Outcome::Quarantined(_) => Coverage::Unknown,
+    }
+}
 
 struct Batch {
     /// The sequence number after its last frame.
@@ -36,11 +51,16 @@ struct Batch {
     unfinished: i64,
     /// The confirmed items that have not been counted as records.
     confirmed: u64,
-    /// The records that are counted under an outcome.
+    /// The records that are counted under an outcome, or are `filtered`.
     counted: u64,
+    filtered: u64,
     worst_outcome: Option<Outcome>,
     /// Whether some frames were missing when it was read again.
     is_damaged: bool,
+    /// How much the backend has confirmed of the frames that are not `excluded`.
+    coverage: Coverage,
+    /// The frames that this run has passed without a decision about their records, in order.
+    excluded: Vec<Range<u64>>,
 }
 
 impl Batch {
@@ -62,6 +82,7 @@ impl Batch {
         self.unfinished -= items as i64;
         if items > 0 {
             self.worst_outcome = self.worst_outcome.max(Some(outcome));
+            self.coverage = self.coverage.max(coverage_of(outcome));
         }
 
         if outcome == Outcome::Sent {
@@ -84,8 +105,31 @@ impl Batch {
         self.unfinished += next.unfinished;
         self.confirmed += next.confirmed;
         self.counted += next.counted;
+        self.filtered += next.filtered;
         self.worst_outcome = self.worst_outcome.max(next.worst_outcome);
         self.is_damaged |= next.is_damaged;
+        self.coverage = self.coverage.max(next.coverage);
+        for frames in next.excluded {
+            self.exclude(frames);
+        }
+    }
+
+    fn exclude(&mut self, frames: Range<u64>) {
+        let is_full = self.excluded.len() >= EXCLUDED_MAX;
+        match self.excluded.last_mut() {
+            Some(last) if last.end == frames.start => last.end = frames.end,
+            _ if is_full => self.coverage = Coverage::Unknown,
+            _ => self.excluded.push(frames),
+        }
+    }
+
+    /// Adds the frames that the backend has confirmed to a step. The batch begins at `start`.
+    fn confirm(&self, mut start: u64, step: &mut CursorStep) {
+        for frames in &self.excluded {
+            step.confirm(start..frames.start, self.coverage);
+            start = frames.end;
+        }
+        step.confirm(start..self.end, self.coverage);
     }
 }
 
@@ -125,8 +169,11 @@ impl CursorTracker {
             unfinished: records as i64,
             confirmed: 0,
             counted: 0,
+            filtered: 0,
             worst_outcome: None,
             is_damaged: false,
+            coverage: Coverage::Selected,
+            excluded: Vec::new(),
         });
     }
 
@@ -166,6 +213,20 @@ impl CursorTracker {
 
     pub(super) fn finish(&mut self, frame: u64, outcome: Outcome, items: u64) {
         self.update_batch(frame, |batch, counts| batch.finish(outcome, items, counts));
+    }
+
+    /// Finishes items that the destination's conditions do not select.
+    pub(super) fn filter(&mut self, frame: u64, items: u64) {
+        self.update_batch(frame, |batch, counts| {
+            let unwanted_before = counts.unwanted;
+            batch.finish(Outcome::Unwanted, items, counts);
+            batch.filtered += std::mem::replace(&mut counts.unwanted, unwanted_before) - unwanted_before;
+        });
+    }
+
+    /// Notes that a frame of the newest batch was not offered to the backend.
+    pub(super) fn exclude(&mut self, frame: u64) {
+        self.update_batch(frame, |batch, _| batch.exclude(frame..frame + 1));
     }
 
     /// Counts the size of a confirmed request or of a quarantined item.
@@ -256,6 +317,8 @@ impl CursorTracker {
             if pieces > 0 {
                 self.counts.add(self.outcome_of_pieces(&batch), pieces, 0);
             }
+            self.counts.add(Outcome::Unwanted, batch.filtered, 0);
+            batch.confirm(self.start, &mut step);
             self.start = batch.end;
             step.seq = batch.end;
             step.items += batch.records;
@@ -333,6 +396,20 @@ mod tests {
         tracker.finish(9, Quarantined("refused"), 25);
         let step = tracker.step(ALL).unwrap();
         assert_eq!((step.seq, step.items, step.counts), (20, 150, Counts::of(Quarantined("refused"), 25)));
+    }
+
+    #[test]
+    fn a_step_confirms_only_the_frames_whose_records_the_backend_has_got() {
+        let mut tracker = with_batches(&[1, 2, 2, 1]);
+        tracker.exclude(3);
+        for frame in [0, 10, 20, 30] {
+            tracker.finish(frame, Sent, 1);
+        }
+        tracker.finish(10, Quarantined("refused"), 1);
+        tracker.finish(20, Outcome::Dropped(RELABELLED), 1);
+        let selected = Coverage::Selected;
+        let expected = [(0..3, selected), (4..10, selected), (20..30, Coverage::Encoded), (30..40, selected)];
+        assert_eq!(tracker.step(ALL).unwrap().confirmed, expected);
     }
 
     #[test]

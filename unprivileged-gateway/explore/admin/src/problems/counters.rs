@@ -8,7 +8,8 @@ use telemetry::problems::{EVENT_LIFETIME, Finding, Kind, LOSS_LIFETIME, Unit};
 use telemetry::{StatusSnapshot, Telemetry};
 
 /// The rules that drop only what the operator has asked to drop, or what the backend already has.
-const INTENDED: [&str; 8] = [
+const INTENDED: [&str; 9] = [
+    store::moved_targets::REPEATED_AFTER_CRASH,
     store::INTAKE_OFF,
     "series_not_otlp",
     "write_relabel",
@@ -103,6 +104,8 @@ fn dropped(subject: &str, signal: Signal, rule: &str, records: u64) -> Option<(F
     }
     let remedy = match rule {
         store::AT_MOST | store::MAX_AGE => "Find out why the destination is behind, or raise that limit.",
+        store::WAL_FULL => "Restore the destination, or raise `storage.max`. Another backend has these records.",
+        store::QUARANTINE_FULL => "Fix the cause of the rejections, which `gateway wal quarantine list` shows.",
         _ => "docs/alerts.md#datadropped explains each rule.",
     };
     let finding = Finding::new(Kind::RecordsDropped, subject, format!("{signal} were dropped by `{rule}`"), remedy);

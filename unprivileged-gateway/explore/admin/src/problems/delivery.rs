@@ -38,7 +38,7 @@ fn of_wal(log: &LogStatus, snapshot: &StatusSnapshot) -> Option<Finding> {
         return None;
     }
 
-    let remedy = "Restore the destination that has a backlog, or raise `storage.max`.";
+    let remedy = "Restore the destination that has a backlog, or give it more room on the disk and in `storage.max`.";
     let percent = log.fill * 100.0;
     if log.fill >= store::PUSH_REFUSED_FROM {
         let text = format!("it is {percent:.0} % full, so new records are refused");
@@ -59,7 +59,9 @@ fn of_wal(log: &LogStatus, snapshot: &StatusSnapshot) -> Option<Finding> {
 fn stalled_bytes_per_s(log: &LogStatus, snapshot: &StatusSnapshot) -> f64 {
     let is_stalled = |to: &&DestinationStatus| !matches!(to.state, DestinationState::Ok | DestinationState::Idle);
     let ledgers = snapshot.backends().filter(is_stalled).flat_map(|to| &to.ledgers);
-    let backlogs = ledgers.filter(|ledger| ledger.signal.name() == log.name).map(|ledger| ledger.waiting);
+    let backlogs = ledgers.filter(|ledger| ledger.signal.name() == log.name);
+    // A backlog that is being shortened no longer grows, and its drops are a problem of their own.
+    let backlogs = backlogs.filter(|ledger| !ledger.dropped.contains_key(store::WAL_FULL)).map(|ledger| ledger.waiting);
     let lasting = backlogs.filter(|waiting| waiting.oldest_age_s * 1e3 >= DOWN_AFTER_MS as f64);
     lasting.map(|waiting| waiting.bytes as f64 / waiting.oldest_age_s).fold(0.0, f64::max)
 }
@@ -155,7 +157,7 @@ fn lag(to: &DestinationStatus, max_delay: Duration) -> Option<Finding> {
     let mut text = format!("delivery is {} behind", crate::summary::age(oldest_s));
     let mut remedy = "If that does not shrink, give the backend or this gateway more resources.";
     if let Some(stream) = to.condition.limited.first() {
-        text += &format!(", because the backend limits the rate of streams such as {stream}");
+        text += &format!(", because the backend limits streams such as {stream}");
         remedy = "Raise the backend's limit, or send less to those streams.";
     }
     Some(Finding::new(Kind::DestinationBehind, to.info.label(), text, remedy).after(CATCHING_UP))
@@ -168,7 +170,9 @@ fn of_quarantine(snapshot: &StatusSnapshot) -> Option<Finding> {
     let rejections = snapshot.backends().flat_map(|to| to.condition.rejections.values().map(move |it| (to, it)));
     let (subject, text) = match rejections.max_by_key(|(_, rejection)| rejection.at_ms) {
         Some((to, newest)) => {
-            (to.info.label(), format!("it has rejected records{}: {}", from(&newest.from), newest.text))
+            // The backend's text may be long, and is cut.
+            let (quoted, advice) = crate::summary::split_advice(&newest.text);
+            (to.info.label(), format!("it has rejected records{}{advice}: {quoted}", from(&newest.from)))
         }
         None => ("the quarantine".to_owned(), "it has records that a backend has rejected".to_owned()),
     };

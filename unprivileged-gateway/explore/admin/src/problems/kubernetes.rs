@@ -41,7 +41,13 @@ fn failures(api: &KubernetesSnapshot) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (plural, watched) in &api.kinds {
         if let Some(why) = &watched.failure {
-            let remedy = "Check the rights of the gateway's service account.";
+            let remedy = if why.starts_with("status 429") {
+                "The API server limits requests. Give the gateway a FlowSchema, or lower the server's load."
+            } else if why.starts_with("status 5") {
+                "Check the API server."
+            } else {
+                "Check the rights of the gateway's service account."
+            };
             findings.push(Finding::new(
                 Kind::KubernetesFailing,
                 plural,

@@ -262,7 +262,7 @@ impl Walker {
         }
         let unset_boot = self.outlet.unset_boot();
         let Ok(prepared) = self.outlet.prepare(log.name(), frame) else { return false };
-        if let (Some(boot), Cow::Owned(_)) = (unset_boot, &prepared) {
+        if let Some(boot) = unset_boot {
             visitor.times_may_change(boot);
         }
         self.walk_prepared(&prepared, visitor)

@@ -9,6 +9,9 @@ use model::wire::{self, Fields, Value, WireError};
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+/// The size of the labels of a series up to which a message shows all of them.
+const SHOWN_BYTES_MAX: usize = 200;
+
 /// Identifies a series and its target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SeriesId {
@@ -111,10 +114,13 @@ impl Part {
         }
     }
 
-    /// Returns the labels of the first series as text.
+    /// Returns the labels of the first series as text. If that is long, it has only those that name the series' source.
     pub fn first_labels(&self, protocol: Protocol) -> String {
         let plain = self.plain(protocol);
-        let labels: Vec<_> = labels_of(all(&plain, write_request::TIMESERIES).next().unwrap_or_default()).collect();
+        let mut labels: Vec<_> = labels_of(all(&plain, write_request::TIMESERIES).next().unwrap_or_default()).collect();
+        if labels.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() > SHOWN_BYTES_MAX {
+            labels.retain(|(name, _)| ["__name__", "job", "instance"].contains(name));
+        }
         model::labels::Labels::new(labels).to_string()
     }
 }

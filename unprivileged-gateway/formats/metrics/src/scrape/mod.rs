@@ -66,6 +66,8 @@ pub struct ScrapeOptions {
     pub start_timestamps: bool,
     /// Whether a series that the previous scrape did not have gets the field [`NEW_SERIES`].
     pub marks_new_series: bool,
+    /// The time of the scrape is probably wrong, so no sample is too far ahead of it.
+    pub is_clock_doubted: bool,
 }
 
 impl Default for ScrapeOptions {
@@ -81,6 +83,7 @@ impl Default for ScrapeOptions {
             classic_histograms: true,
             start_timestamps: false,
             marks_new_series: false,
+            is_clock_doubted: false,
         }
     }
 }

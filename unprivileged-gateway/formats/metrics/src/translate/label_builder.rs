@@ -154,6 +154,22 @@ impl LabelBuilder {
         self.write();
     }
 
+    /// Truncates the sorted values to `bytes_max`, except those of the labels named in `kept`.
+    pub(super) fn cut_sorted(&mut self, bytes_max: usize, kept: &[&str]) {
+        let mut sorted = std::mem::take(&mut self.sorted);
+        let mut has_changed = false;
+        for pair in &mut sorted {
+            if self.value(*pair).len() > bytes_max && !kept.iter().any(|name| name.as_bytes() == self.name(*pair)) {
+                pair.end = pair.value + cut(self.value(*pair), bytes_max).len() as u32;
+                has_changed = true;
+            }
+        }
+        self.sorted = sorted;
+        if has_changed {
+            self.write();
+        }
+    }
+
     fn resolve(&mut self) {
         let mut sorted = std::mem::take(&mut self.sorted);
         sorted.clear();

@@ -88,8 +88,11 @@ impl Walk<'_, '_> {
             self.writer.counts.repeated += 1;
             return Ok(None);
         }
-        // Without a receive time there is nothing to compare with.
-        if self.received_ms > 0 && common.at_ms > self.received_ms.saturating_add(AHEAD_MAX_MS) {
+        // Without a true receive time there is nothing to compare with.
+        if self.received_ms > 0
+            && !self.is_clock_doubted
+            && common.at_ms > self.received_ms.saturating_add(AHEAD_MAX_MS)
+        {
             self.writer.counts.too_far_ahead += 1;
             return Ok(None);
         }

@@ -21,6 +21,8 @@ use std::collections::{BTreeMap, HashMap};
 use xxhash_rust::xxh3::xxh3_64;
 
 const TARGET_INFO: &str = "target_info";
+/// Mimir rejects a series with a longer value, such as the command line of a Java program.
+const INFO_VALUE_BYTES_MAX: usize = 2_048;
 /// The maximum number of collisions that are reported per request.
 const COLLISIONS_MAX: usize = 16;
 
@@ -107,6 +109,7 @@ impl Walk<'_, '_> {
         let promoted = self.promoted(&identity, intake_meta);
 
         if let Some(naming) = naming {
+            self.writer.point_labels.cut_sorted(INFO_VALUE_BYTES_MAX, &identifying.map(|(name, _)| name));
             let change = self.target_info(identity.key(is_qualified), naming);
             let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
             let collision = change.as_ref().and_then(|change| self.differing_attribute(&resource, change));

@@ -93,6 +93,7 @@ pub(super) fn request(
         writer,
         until,
         received_ms,
+        is_clock_doubted: intake_meta.clock.is_some_and(|mark| mark.is_doubted),
         skip: from.0,
         done: from.0,
         full: false,
@@ -134,6 +135,8 @@ pub(super) struct Walk<'t, 'o> {
     pub(super) native: &'t mut ExponentialHistogram,
     pub(super) writer: TimeSeriesWriter<'t, 'o>,
     pub(super) received_ms: i64,
+    /// Whether `received_ms` is probably wrong.
+    pub(super) is_clock_doubted: bool,
     /// The length of the output at which the round ends.
     until: usize,
     /// The number of points from earlier rounds that remain to be skipped.

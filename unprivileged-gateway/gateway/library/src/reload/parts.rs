@@ -113,6 +113,10 @@ impl SharedServices {
         let needs_start_times = config.send.remote_write.values().any(|to| to.protocol == 2)
             || config.send.otlp.values().any(|to| to.series);
         targets.start_timestamps.store(needs_start_times, Ordering::Relaxed);
+        let has_neighbours = !config.send.edge.is_empty() || self.cluster.may_span_machines();
+        for registry in [&targets.registry, &watched.profiles] {
+            registry.name_loopback_targets(has_neighbours.then_some(&config.node.name));
+        }
         targets.has_sums.store(storage.derived.sums_series(), Ordering::Relaxed);
     }
 }

@@ -45,6 +45,8 @@ pub struct FrameFields<'a> {
     pub has_unknown_pod: bool,
     /// What the resources of an OTLP request may lack.
     pub missing: Option<&'a MissingMetadata>,
+    /// The value of [`IntakeMetadata::disputed`].
+    pub disputed: Option<&'a str>,
     /// Whether these records have been stored, so that a parser must not change them again.
     pub is_stored: bool,
 }
@@ -59,6 +61,7 @@ impl<'a> FrameFields<'a> {
             labels: &intake_meta.labels,
             has_unknown_pod: has_unknown_pod(&intake_meta.enrichment),
             missing: intake_meta.missing.as_ref(),
+            disputed: intake_meta.disputed.as_deref(),
             is_stored: false,
         }
     }

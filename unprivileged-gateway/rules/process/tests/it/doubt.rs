@@ -172,8 +172,31 @@ fn a_tenant_that_depends_on_an_unknown_pod_is_the_undecided_one() {
 
     assert_eq!(tenant("team", "unsorted", true), "unsorted");
     assert_eq!(tenant("team", "unsorted", false), "platform");
-    assert_eq!(tenant("team", "", true), "platform");
     assert_eq!(tenant("namespace", "unsorted", true), "shop");
+}
+
+#[test]
+fn a_tenant_that_depends_on_a_disputed_attribute_is_the_undecided_one() {
+    let tenant = |from: &[&str], disputed| {
+        let settings = RouteSettings {
+            tenant_fields: from.iter().map(|name| (*name).to_owned()).collect(),
+            default_tenant: "platform".to_owned(),
+            undecided_tenant: "unsorted".to_owned(),
+            ..RouteSettings::default()
+        };
+        let route = Route::new(&settings, model::signal::Signal::Logs).unwrap();
+        let frame = FrameFields { source: "otlp", sender_tenant: "token", disputed, ..FrameFields::default() };
+        let labels = owned(&[("namespace", "bank"), ("team", "cash")]);
+        let Target::Tenant(name) = route.of_labels(frame, &labels) else { panic!() };
+        name
+    };
+
+    assert_eq!(tenant(&["namespace"], None), "bank");
+    assert_eq!(tenant(&["namespace"], Some("team")), "bank");
+    assert_eq!(tenant(&["team"], Some("team")), "unsorted");
+    assert_eq!(tenant(&["team"], Some("k8s.namespace.name")), "unsorted");
+    assert_eq!(tenant(&["namespace"], Some("k8s.namespace.name")), "unsorted");
+    assert_eq!(tenant(&["sender_tenant", "namespace"], Some("k8s.namespace.name")), "token");
 }
 
 #[test]

@@ -20,6 +20,7 @@ const FRAME: FrameFields<'_> = FrameFields {
     labels: &[],
     has_unknown_pod: false,
     missing: None,
+    disputed: None,
     is_stored: false,
 };
 
@@ -28,6 +29,7 @@ fn settings(selector: &[(&str, &str)], from: &[&str]) -> RouteSettings {
     RouteSettings {
         selector: fields(selector),
         tenant_fields,
+        undecided_tenant: "undecided".to_owned(),
         default_tenant: "rest".into(),
         ..RouteSettings::default()
     }

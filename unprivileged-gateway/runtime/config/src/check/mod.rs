@@ -22,6 +22,7 @@ mod parse;
 mod pod_metadata;
 mod process;
 mod profiles;
+mod retention;
 mod routing;
 mod scrape;
 mod send;
@@ -47,7 +48,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 /// The minimum `storage.max`. Below it, the eighth that each signal is guaranteed holds fewer than two segments.
-pub(super) const STORAGE_BYTES_MIN: u64 = 16 << 20;
+pub const STORAGE_BYTES_MIN: u64 = 16 << 20;
 const STATE_BYTES_MIN: u64 = 16 << 20;
 /// The minimum `memory.budget`.
 pub(super) const BUDGET_BYTES_MIN: u64 = 1 << 20;
@@ -76,6 +77,8 @@ pub(super) struct Checked {
 pub(super) fn check(mut config: Config, tree: &Node, tainted: &BTreeSet<String>, sources: &Sources) -> Checked {
     let mut checker = Checker::new(tree, tainted, sources);
     fit_max_request(&mut config, &mut checker);
+    routing::default_tenant_header(&mut config);
+    retention::add_defaults(&mut config);
     storage(&config, &mut checker);
     memory(&config, &mut checker);
     access(&config, &mut checker);

@@ -2,7 +2,7 @@
 
 use super::checker::Checker;
 use super::conditions;
-use crate::{Auth, Config, DestinationKind, DestinationRef, Tenant, TenantChoice};
+use crate::{Auth, Config, DestinationKind, DestinationRef, Receiver, Tenant, TenantChoice};
 use model::signal::Signal;
 use model::tenant;
 use process::route::{self, Route, RouteSettings, SENDER_TENANT};
@@ -12,12 +12,26 @@ use std::time::Duration;
 const PATIENCE_MIN: Duration = Duration::from_secs(1);
 const PATIENCE_MAX: Duration = Duration::from_secs(30 * 86_400);
 
+fn accepts_tenants(receiver: &Receiver<'_>) -> bool {
+    receiver.tenant_header.is_some() || matches!(receiver.access.auth, Auth::TenantTokens(_))
+}
+
+/// Lets all listeners accept the usual header if a destination uses the tenants of senders, and nothing supplies them.
+/// Where one listener or an edge does, the others are left alone, because their senders may not be trusted with it.
+pub(super) fn default_tenant_header(config: &mut Config) {
+    let uses_tenant = |settings: RouteSettings| fields(&settings).iter().any(|(_, field)| *field == SENDER_TENANT);
+    let is_used = config.send.all().filter_map(|(_, to)| to.routing().route()).any(uses_tenant);
+    if !is_used || config.receive.edge.is_some() || config.receivers().iter().any(accepts_tenants) {
+        return;
+    }
+    for header in config.receive.tenant_headers() {
+        *header = Some(tenant::HEADER.to_owned());
+    }
+}
+
 pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
     let mut is_sender_tenant_used = config.process.iter().any(|stage| stage.quota.is_some());
-    let listener = config
-        .receivers()
-        .into_iter()
-        .find(|receiver| receiver.tenant_header.is_some() || matches!(receiver.access.auth, Auth::TenantTokens(_)));
+    let listener = config.receivers().into_iter().find(accepts_tenants);
     is_sender_tenant_used |= config.process.iter().any(|stage| stage.chosen.has_key(SENDER_TENANT));
     for id in config.usage.iter().flat_map(|usage| usage.destinations.keys()) {
         if config.send.find(id).is_none() {
@@ -43,10 +57,6 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
                 checker.error(&at, format!("the records of `{path}` have no field `{field}`"), help);
             }
             is_sender_tenant_used |= field == SENDER_TENANT;
-            if field == SENDER_TENANT && listener.is_none() && config.receive.edge.is_none() {
-                let message = format!("`{path}` uses the sender's tenant, but no listener accepts one");
-                checker.warning(&at, message, format!("add `tenant_header: {}` to the listener", tenant::HEADER));
-            }
         }
     }
     if let Some(section) = listener.map(|listener| listener.access.section).filter(|_| !is_sender_tenant_used) {

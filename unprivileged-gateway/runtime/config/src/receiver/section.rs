@@ -39,8 +39,8 @@ macro_rules! receiver_section {
             #[serde(skip_serializing_if = "crate::Auth::is_unset")]
             pub auth: crate::Auth,
             // A second line of a doc comment would put a line break into the schema.
-            #[doc = "The header in which a sender names its tenant, usually `X-Scope-OrgID`. If not set, the header \
-                is ignored."]
+            #[doc = "The header in which a sender names its tenant, usually `X-Scope-OrgID`. That is the default \
+                if a destination uses `sender_tenant` and nothing else supplies it. Otherwise the header is ignored."]
             #[serde(skip_serializing_if = "Option::is_none")]
             pub tenant_header: Option<String>,
             /// Set this to `true` on a trusted network to suppress the warning about credentials without `tls`.

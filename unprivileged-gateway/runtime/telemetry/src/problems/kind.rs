@@ -69,6 +69,8 @@ kinds! {
     DestinationDown = "destination_down", "Destination down", WAITING, Own("DestinationBehind");
     TenantFailing = "tenant_failing", "Tenant failing", WAITING, Own("DestinationBehind");
     RecordsFailing = "records_failing", "Records failing", WAITING, Own("DestinationFailsOnRecords");
+    StreamLimit = "stream_limit", "Limit of streams reached", WAITING, General;
+    DestinationWarns = "destination_warns", "Destination warns", WAITING, General;
     DestinationBehind = "destination_behind", "Destination behind", WAITING, Own("DestinationBehind");
     DestinationRemoved = "destination_removed", "Removed destination", WAITING, Own("DestinationForgotten");
     RecordsQuarantined = "records_quarantined", "Records in quarantine", WAITING, Own("RecordsQuarantined");
@@ -97,6 +99,7 @@ kinds! {
     ScrapesMissed = "scrapes_missed", "Scrapes missed", WAITING, Own("ScrapesMissed");
     MetricsIncomplete = "metrics_incomplete", "Metrics incomplete", WAITING, General;
     StageFailing = "stage_failing", "Stage failing", WAITING, Never;
+    TenantsMerged = "tenants_merged", "Tenants merged", WAITING, Never;
     SenderRefused = "sender_refused", "Sender refused", WAITING, Never;
 }
 

@@ -4,6 +4,7 @@
 //! the watches connect, and retry forever. [`WatchRateLimit`] guards against a server that closes every watch
 //! immediately, since `kube` would then open hundreds of watches per second.
 
+use super::throttled::Throttled;
 use super::transport::{self, ResponseBody, TransportError};
 use bytes::Bytes;
 use config::Api;
@@ -21,6 +22,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
+use tower::retry::RetryLayer;
 use tower::{BoxError, Layer, Service, ServiceBuilder};
 
 const TOKEN_FILE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
@@ -114,10 +116,10 @@ pub(super) fn watch_id(uri: &http::Uri) -> String {
 pub(super) fn client(mut config: Config, min_interval: Duration, opened: Opened) -> Result<Client, ClientError> {
     let unusable = |error| ClientError::Credentials(Box::new(error));
     let transport = transport::service(&mut config).map_err(ClientError::Transport)?;
-    // There is no layer that retries: the watches have their own backoff, and their errors must be visible.
     let service = ServiceBuilder::new()
         .layer(WatchRateLimitLayer { min_interval, opened })
         .layer(config.base_uri_layer())
+        .layer(RetryLayer::new(Throttled::default()))
         .option_layer(config.auth_layer().map_err(unusable)?)
         .layer(config.extra_headers_layer().map_err(unusable)?)
         .service(transport);

@@ -17,6 +17,7 @@ mod pod_metadata;
 pub mod replicas;
 mod secrets;
 mod settings;
+mod throttled;
 mod transport;
 mod watch;
 mod watch_set;

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 /// The directories of the machine's own journal. Each has a subdirectory for each machine.
 const SYSTEM_DIRECTORIES: [&str; 2] = ["/var/log/journal", "/run/log/journal"];
+const MACHINE_ID_FILE: &str = "/etc/machine-id";
 /// The maximum number of entries of one directory that are examined. journalctl opens at most 7,168 files.
 const ENTRIES_MAX: usize = 10_000;
 
@@ -44,15 +45,36 @@ pub fn check(journal: &Journal) -> Result<(), AccessError> {
     Err(AccessError::Empty(named.unwrap_or_else(|| SYSTEM_DIRECTORIES.join(" or "))))
 }
 
-/// Returns the files that journalctl reads. Those that end with `~` were not closed properly.
-pub(super) fn files(journal: &Journal) -> Result<Vec<PathBuf>, AccessError> {
-    let directories = match &journal.directory {
+fn directories(journal: &Journal) -> Vec<&Path> {
+    match &journal.directory {
         Some(directory) => vec![directory.as_path()],
         None => SYSTEM_DIRECTORIES.iter().map(Path::new).filter(|directory| directory.exists()).collect(),
+    }
+}
+
+/// Returns the directories of the journal's namespaces. Without a `directory`, they are those of this machine.
+pub(super) fn namespaces(journal: &Journal) -> Result<Vec<PathBuf>, AccessError> {
+    let mut machine = String::new();
+    if journal.directory.is_none() {
+        let unreadable = |source| AccessError::Unreadable { path: MACHINE_ID_FILE.into(), source };
+        machine = std::fs::read_to_string(MACHINE_ID_FILE).map_err(unreadable)?;
+    }
+    let is_namespace = |path: &PathBuf| {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        name.contains('.') && name.starts_with(machine.trim()) && is_machine_directory(path)
     };
 
+    let mut found = Vec::new();
+    for directory in directories(journal) {
+        found.extend(entries(directory)?.into_iter().filter(is_namespace));
+    }
+    Ok(found)
+}
+
+/// Returns the files of a journal and its namespaces. Those that end with `~` were not closed properly.
+pub(super) fn files(journal: &Journal) -> Result<Vec<PathBuf>, AccessError> {
     let mut files = Vec::new();
-    for directory in directories {
+    for directory in directories(journal) {
         for path in entries(directory)? {
             if is_machine_directory(&path) {
                 files.append(&mut entries(&path)?);
@@ -74,7 +96,7 @@ fn entries(directory: &Path) -> Result<Vec<PathBuf>, AccessError> {
     Ok(paths)
 }
 
-/// journalctl reads only the subdirectories that are named `MACHINE_ID` or `MACHINE_ID.NAMESPACE`.
+/// Only the subdirectories of a journal belong to it that are named `MACHINE_ID` or `MACHINE_ID.NAMESPACE`.
 fn is_machine_directory(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let id = name.split('.').next().unwrap_or_default();

@@ -40,6 +40,8 @@ const FIELDS: [&str; 17] = [
     "_TRANSPORT",
     "_UID",
 ];
+/// The attribute with the name of a unit whose label lacks the part that changes.
+const WHOLE_UNIT: &str = "journal.unit";
 /// Pairs of a field and the attribute of the record that it becomes.
 const ATTRIBUTES: [(&str, &str); 6] = [
     ("SYSLOG_IDENTIFIER", "syslog.identifier"),
@@ -90,7 +92,11 @@ impl Entry {
 
         let kept =
             ATTRIBUTES.iter().map(|(from, to)| (*to, text_of(fields, from))).filter(|(_, value)| !value.is_empty());
-        let unit = unit_of(fields);
+        let mut attributes: Vec<_> = kept.collect();
+        let mut unit = unit_of(fields);
+        if let Some(lasting) = super::unit_name::lasting(&unit) {
+            attributes.push((WHOLE_UNIT, std::mem::replace(&mut unit, lasting)));
+        }
         let host = first_value(fields, "_HOSTNAME");
         let level = level(&first_value(fields, "PRIORITY"));
         let defaults = [("job", JOB), ("unit", &unit), ("hostname", &host), ("level", level.unwrap_or_default().1)];
@@ -104,7 +110,7 @@ impl Entry {
             labels: labels.of(&defaults, fields),
             unit,
             level,
-            attributes: kept.collect(),
+            attributes,
         })
     }
 

@@ -22,6 +22,8 @@ pub(super) enum Range<'a> {
     /// The entry of this cursor, and all later ones.
     From(&'a str),
     Newest(usize),
+    /// The entries from this time on, in Unix seconds.
+    Since(u64),
 }
 
 pub(super) struct Journalctl {
@@ -127,6 +129,7 @@ impl Journalctl {
             // another one than the cursor's.
             Range::From(cursor) => _ = command.arg(format!("--cursor={cursor}")),
             Range::Newest(count) => _ = command.arg(format!("--lines={count}")),
+            Range::Since(seconds) => _ = command.arg(format!("--since=@{seconds}")),
         }
         command.args(self.journal.units.iter().map(|unit| format!("--unit={unit}")));
 

@@ -2,6 +2,7 @@
 //!
 //! Each boot is read by itself, from a position of its own ([`position`]). The boots that have unread entries are read
 //! first, the oldest first, and then the running one is followed. [`other_boots`] finds what other machines add later.
+//! Each of the journal's [`namespaces`] has a reader of its own.
 //!
 //! Limitation: what the journal has deleted before it was read is lost. A volatile journal loses at each boot what was
 //! written after the gateway had stopped.
@@ -12,10 +13,12 @@ mod entry;
 mod export;
 mod journalctl;
 mod labels;
+mod namespaces;
 mod other_boots;
 mod position;
 mod reader;
 mod reading;
+mod unit_name;
 
 use component::{Component, PrepareError, Prepared, Role, Task};
 use config::{Config, Journal, JournalSource};
@@ -23,6 +26,7 @@ use journalctl::Journalctl;
 use labels::EntryLabels;
 use logs::parse::Parser;
 use model::signal::Signal;
+use namespaces::Namespaces;
 use position::Positions;
 use reader::Reader;
 use store::{Intake, destinations_of};
@@ -34,7 +38,7 @@ use tokio_util::sync::CancellationToken;
 #[derive(PartialEq)]
 pub(crate) struct JournalSettings(Vec<SourceSettings>);
 
-#[derive(PartialEq)]
+#[derive(Clone, PartialEq)]
 struct SourceSettings {
     /// The key in `logs.journals`, or `None` for `logs.journal`.
     name: Option<String>,
@@ -71,14 +75,35 @@ impl Component for JournalSettings {
     }
 
     fn prepare(&self, intake: &Intake, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
-        let tasks: Result<Vec<Task>, PrepareError> = self.0.iter().map(|source| source.task(intake, stop)).collect();
-        Ok(tasks?.into())
+        let runtime = Handle::current();
+        let mut tasks = Vec::new();
+        for source in &self.0 {
+            let (reader, labels) = source.reader(intake, &runtime, stop)?;
+            tasks.push(Task::Blocking { name: "journal".into(), work: Box::new(move || reader.run(labels)) });
+            let namespaces = Namespaces {
+                source: source.clone(),
+                intake: intake.clone(),
+                runtime: runtime.clone(),
+                stop: stop.clone(),
+            };
+            tasks.push(Task::Blocking { name: "journal-spaces".into(), work: Box::new(move || namespaces.run()) });
+        }
+        Ok(tasks.into())
     }
 }
 
 impl SourceSettings {
-    fn task(&self, intake: &Intake, stop: &CancellationToken) -> Result<Task, PrepareError> {
-        let source = JournalSource { name: self.name.as_deref(), settings: &self.journal };
+    fn as_source(&self) -> JournalSource<'_> {
+        JournalSource { name: self.name.as_deref(), settings: &self.journal }
+    }
+
+    fn reader(
+        &self,
+        intake: &Intake,
+        runtime: &Handle,
+        stop: &CancellationToken,
+    ) -> Result<(Reader, EntryLabels), String> {
+        let source = self.as_source();
         let path = source.path();
         let labels = EntryLabels::new(&self.journal).map_err(|bad| format!("`{path}.relabel`: {}", bad.why))?;
         let parser = self.parser.as_ref().and_then(|it| Parser::new("", it, &[], &mut Default::default()).ok());
@@ -89,14 +114,14 @@ impl SourceSettings {
             positions: Positions {
                 source_id: position::source_id(source),
                 intake: intake.clone(),
-                runtime: Handle::current(),
+                runtime: runtime.clone(),
             },
             stored_name: source.stored_name(),
             intake: intake.clone(),
             telemetry: intake.store().telemetry().clone(),
             stop: stop.clone(),
         };
-        Ok(Task::Blocking { name: "journal".into(), work: Box::new(move || reader.run(labels)) })
+        Ok((reader, labels))
     }
 }
 

@@ -7,7 +7,7 @@
 //! without a position is new, and is read from its beginning. The first start therefore gives a position to each boot
 //! that the journal already has.
 
-use super::cursor;
+use super::cursor::{self, Place};
 use super::journalctl::{Journalctl, Range};
 use config::JournalSource;
 use model::envelope::{FrameKind, IntakeMetadata};
@@ -22,7 +22,8 @@ use tokio::runtime::Handle;
 use wal::{FrameOrigin, Stream, Watermark};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
-/// The number of existing entries that the first start reads.
+/// The first start reads the existing entries up to this age, and at least this number of them.
+const FIRST_AGE: Duration = Duration::from_secs(7 * 3_600);
 const FIRST_ENTRIES: usize = 1_000;
 /// The position of a boot that has left the journal is kept for this long after its last entry was stored.
 const ABSENT_BOOT_MEMORY: Duration = Duration::from_secs(30 * 86_400);
@@ -155,14 +156,30 @@ impl Positions {
     }
 }
 
-/// Returns the positions before the newest [`FIRST_ENTRIES`] entries, which are of this boot if the journal has that.
+/// Returns the positions before the entries of [`FIRST_AGE`], and before the newest [`FIRST_ENTRIES`] entries, which
+/// are of this boot if the journal has that.
 fn first_positions(
     journalctl: &Journalctl,
     boots: &[String],
     own_boot: &str,
 ) -> Result<BTreeMap<String, Position>, String> {
     let only_boot = boots.iter().any(|boot| boot == own_boot).then_some(own_boot);
-    positions_before(journalctl, boots, only_boot, Range::Newest(FIRST_ENTRIES))
+    let mut positions = positions_before(journalctl, boots, only_boot, Range::Newest(FIRST_ENTRIES))?;
+
+    let since = Range::Since((now_ns() / 1_000_000_000).saturating_sub(FIRST_AGE.as_secs()));
+    for (boot, position) in &mut positions {
+        let visited = journalctl.visit_cursors(Some(boot), since, |first| {
+            let is_earlier = !matches!(&*position, Position::At(newer) if cursor::place(first, newer) == Place::After);
+            if cursor::boot(first) == boot && is_earlier {
+                *position = Position::At(first.to_owned());
+            }
+            false
+        });
+        if let Err(why) = visited {
+            tracing::warn!(boot, "cannot find the recent entries of a boot in the journal; they are not read: {why}");
+        }
+    }
+    Ok(positions)
 }
 
 /// Returns the positions that a single cursor stands for.

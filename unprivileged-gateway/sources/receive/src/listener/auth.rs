@@ -3,15 +3,15 @@
 //! The credential file is read at most once per second. While it is unreadable, requests are refused and senders retry.
 
 use super::errors::RequestError;
+use super::refused_senders::RefusedSenders;
 use super::tenants::{self, TenantTokens};
 use arc_swap::ArcSwapOption;
 use config::{Auth, Secret, SecretError};
-use http::HeaderMap;
 use http::header::AUTHORIZATION;
+use http::{HeaderMap, HeaderValue};
 use model::tenant;
 use std::hint::black_box;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 /// How long a credential that was read from its file is used before it is read again.
@@ -22,8 +22,9 @@ pub(crate) struct Authorizer {
     auth: Auth,
     tokens: Option<TenantTokens>,
     tenant_header: Option<String>,
-    /// Whether the warning about a tenant that is not accepted has been logged.
-    has_ignored_tenant: AtomicBool,
+    /// The first tenant that a sender has named although none is accepted.
+    ignored_tenant: OnceLock<HeaderValue>,
+    refused_senders: RefusedSenders,
     cached: ArcSwapOption<CachedCredential>,
 }
 
@@ -33,13 +34,14 @@ struct CachedCredential {
 }
 
 impl Authorizer {
-    pub(crate) fn new(receiver: &config::Receiver<'_>) -> Authorizer {
+    pub(crate) fn new(receiver: &config::Receiver<'_>, refused_senders: &RefusedSenders) -> Authorizer {
         let auth = receiver.access.auth.clone();
         let tokens = if let Auth::TenantTokens(path) = &auth { Some(TenantTokens::new(path.clone())) } else { None };
         Authorizer {
             section: receiver.access.section.to_string(),
             tenant_header: receiver.tenant_header.or(tokens.as_ref().map(|_| tenant::HEADER)).map(str::to_owned),
-            has_ignored_tenant: AtomicBool::default(),
+            ignored_tenant: OnceLock::new(),
+            refused_senders: refused_senders.clone(),
             auth,
             tokens,
             cached: ArcSwapOption::empty(),
@@ -66,15 +68,27 @@ impl Authorizer {
         if let Some(header) = &self.tenant_header {
             return tenants::named(headers, header);
         }
-        if headers.contains_key(tenant::HEADER) && !self.has_ignored_tenant.swap(true, Ordering::Relaxed) {
+        if let Some(named) = headers.get(tenant::HEADER) {
+            self.ignore_tenant(named);
+        }
+        Ok(None)
+    }
+
+    /// Many senders name the tenant that the destination has anyway, so only a second one is a problem.
+    fn ignore_tenant(&self, named: &HeaderValue) {
+        let first = self.ignored_tenant.get_or_init(|| {
             let listener = &self.section;
             let header = tenant::HEADER;
             tracing::warn!(
                 listener,
                 "ignoring the tenant that a sender names; set `tenant_header: {header}` to keep it"
             );
+            // A clone would keep the buffer of the connection.
+            HeaderValue::from_bytes(named.as_bytes()).expect("it is the value of a header")
+        });
+        if first != named {
+            self.refused_senders.note_merged_tenants(&self.section, [first, named]);
         }
-        Ok(None)
     }
 
     /// Returns the value of the `WWW-Authenticate` header.

@@ -111,6 +111,15 @@ impl RefusedSenders {
         RefusedSenders { problems, pods }
     }
 
+    #[cold]
+    pub(super) fn note_merged_tenants(&self, listener: &str, tenants: [&HeaderValue; 2]) {
+        let [first, second] = tenants.map(|tenant| quoted(tenant.as_bytes()));
+        let text = format!("its senders name different tenants, such as {first} and {second}, which are ignored");
+        let remedy = "To keep them apart, give the destinations `tenant: { from: [ sender_tenant ], default: NAME }`.";
+        let finding = Finding::new(Kind::TenantsMerged, format!("the listener {listener}"), text, remedy);
+        self.problems.note(finding.caused_by(listener), EVENT_LIFETIME);
+    }
+
     /// Lists the sender if the response refuses anything.
     pub(super) fn check<B>(&self, source: Source, peer: IpAddr, head: &RequestHead, response: &Response<B>) {
         let status = response.status();

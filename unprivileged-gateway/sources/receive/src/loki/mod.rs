@@ -69,7 +69,7 @@ pub fn bind(config: &LokiReceiver, intake: Intake, shared: &ListenerContext) -> 
     let receiver = Receiver {
         intake,
         shared: shared.clone(),
-        authorizer: Authorizer::new(&config.receiver()),
+        authorizer: Authorizer::new(&config.receiver(), &shared.refused_senders),
         labels: LabelCache::new(config.label_keys().compile("").map_err(OpenError::Relabel)?),
         drop_rule: format!("{}.relabel", LokiReceiver::SECTION).into(),
         time: config.time,

@@ -251,7 +251,7 @@ impl<'a> Writer<'a> {
             return receipt;
         }
         match time {
-            SenderTime::At(at) if is_possible_time(at, self.received_at) => at,
+            SenderTime::At(at) if is_possible_time(at, self.received_at) || telemetry::kernel_clock::is_doubted() => at,
             SenderTime::At(at) => {
                 self.record.metadata.set(ORIGINAL_TIME, at.to_string().as_bytes());
                 self.is_repaired = true;

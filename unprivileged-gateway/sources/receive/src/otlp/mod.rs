@@ -51,7 +51,7 @@ fn bind_to(
         attributor: Attributor::new(pods, shared.budget.limit()),
         budget: shared.budget.clone(),
         counters: shared.counters.clone(),
-        authorizer: Authorizer::new(&config.receiver()),
+        authorizer: Authorizer::new(&config.receiver(), &shared.refused_senders),
         max_request: usize::try_from(config.max_request).unwrap_or(usize::MAX),
         is_on_loopback: config.http.is_some_and(|address| address.ip().to_canonical().is_loopback()),
         origins: hosts.iter().map(|host| host.to_ascii_lowercase()).collect(),

@@ -128,7 +128,7 @@ impl<I: FrameSink> ReceiverContext<I> {
         let length = bytes.len() as u64;
         memory.shrink_to(length + original.as_ref().map_or(0, |original| original.len() as u64));
         let received_at = now_ns();
-        let RequestMetadata { resources, promoted, missing } = self
+        let RequestMetadata { resources, promoted, missing, disputed } = self
             .attribute(target, sender, bytes.len(), |finder| enrich::otlp::metadata(finder, signal, &bytes))
             .await
             .map_err(|refusal| RequestError::Refused(refusal, items))?;
@@ -138,6 +138,7 @@ impl<I: FrameSink> ReceiverContext<I> {
             resources,
             promoted,
             missing,
+            disputed,
             tenant,
             connection,
             ..IntakeMetadata::default()
@@ -314,7 +315,7 @@ async fn validate(
     let counts = checked.map_err(|error| RequestError::Malformed(format!("invalid OTLP request: {error}")))?;
     let items = counts.items;
     let now = now_ns();
-    if has_impossible_times(counts, now) {
+    if has_impossible_times(counts, now) && !telemetry::kernel_clock::is_doubted() {
         // The message is copied once for each level of nesting, and every record may get an attribute.
         memory.shrink_to(bytes.len() as u64);
         memory.grow(2 * (bytes.len() as u64 + u64::from(items) * ORIGINAL_TIME_BYTES)).await?;

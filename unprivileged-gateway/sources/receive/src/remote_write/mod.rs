@@ -90,7 +90,7 @@ fn bind_to(
         intake,
         state,
         shared: shared.clone(),
-        authorizer: Authorizer::new(&config.receiver()),
+        authorizer: Authorizer::new(&config.receiver(), &shared.refused_senders),
         max_request: usize::try_from(config.max_request).unwrap_or(usize::MAX),
     };
     listener::bind(&config.receiver(), shared, Http(Arc::new(receiver)))

@@ -53,6 +53,10 @@ impl Clock {
             return MessageTime::Unused;
         }
         let Some(written) = message.time else { return MessageTime::Wrong };
+        // The time of receipt is corrected later, but a year that was taken from it would stay.
+        if !written.has_year() && telemetry::kernel_clock::is_doubted() {
+            return MessageTime::Wrong;
+        }
         let Some(at) = self.resolve(written, now) else { return MessageTime::Wrong };
         if !*has_right_zone && !written.has_zone() && is_behind_by_a_zone(now.saturating_sub(at)) {
             return MessageTime::Wrong;

@@ -17,10 +17,10 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum number of mounts that become series.
 const MOUNTS_MAX: usize = 1024;
-/// The trees that are excluded, as in Debian's node-exporter.
-const EXCLUDED_POINTS: [&str; 6] = ["/dev", "/proc", "/run", "/sys", "/mnt", "/media"];
-/// The mounts below these directories belong to containers.
-const EXCLUDED_CONTAINER_DIRS: [&str; 2] = ["/var/lib/docker/", "/var/lib/containers/storage/"];
+/// The trees that are excluded, as in node-exporter.
+const EXCLUDED_POINTS: [&str; 3] = ["/dev", "/proc", "/sys"];
+/// The mounts below these directories belong to units and containers.
+const EXCLUDED_PARENTS: [&str; 3] = ["/run/credentials/", "/var/lib/docker/", "/var/lib/containers/storage/"];
 /// The pseudo file systems that node-exporter also excludes.
 const EXCLUDED_TYPES: [&str; 24] = [
     "autofs",
@@ -124,8 +124,8 @@ fn listed(text: &str, root: &Path) -> Result<Vec<Mount>, HostReadError> {
 
 fn is_excluded(point: &str) -> bool {
     let below = |stem: &&str| point.strip_prefix(*stem).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
-    let container = |stem: &&str| point.strip_prefix(*stem).is_some_and(|rest| !rest.is_empty());
-    EXCLUDED_POINTS.iter().any(below) || EXCLUDED_CONTAINER_DIRS.iter().any(container)
+    let within = |stem: &&str| point.strip_prefix(*stem).is_some_and(|rest| !rest.is_empty());
+    EXCLUDED_POINTS.iter().any(below) || EXCLUDED_PARENTS.iter().any(within)
 }
 
 /// Decodes the octal escapes of spaces and tabs.
@@ -176,11 +176,11 @@ mod tests {
     fn pseudo_mounts_are_skipped_and_names_are_unescaped() {
         let text = "/dev/vda / ext4 rw,relatime 0 0\n/dev/vdb /srv/my\\040disk xfs ro,relatime 0 0\n\
             proc /proc proc rw 0 0\n\
-                    tmpfs /run/user/0 tmpfs rw 0 0\ntmpfs /runner tmpfs rw 0 0\n/dev/vda / ext4 rw,relatime 0 0\n\
+                    ramfs /run/credentials/a ramfs rw 0 0\ntmpfs /mnt tmpfs rw 0 0\n/dev/vda / ext4 rw,relatime 0 0\n\
                     overlay /var/lib/docker/overlay2/x/merged overlay rw 0 0\n/dev/vdc /var/lib/docker/ ext4 rw 0 0\n";
         let points: Vec<(String, bool)> =
             listed(text, Path::new("/")).unwrap().into_iter().map(|m| (m.point, m.read_only)).collect();
-        let expected = [("/", false), ("/srv/my disk", true), ("/var/lib/docker/", false), ("/runner", false)];
+        let expected = [("/", false), ("/srv/my disk", true), ("/var/lib/docker/", false), ("/mnt", false)];
         assert_eq!(points, expected.map(|(point, ro)| (point.to_owned(), ro)));
         assert!(listed("/dev/vda /\n", Path::new("/")).is_err());
         assert_eq!(listed("/dev/vdb /host/srv xfs rw 0 0\n", Path::new("/host")).unwrap()[0].point, "/srv");

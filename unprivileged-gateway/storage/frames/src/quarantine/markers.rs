@@ -31,7 +31,7 @@ pub fn rename(old: &str, new: &str, at: u64) -> Result<Vec<u8>, EncodeError> {
 }
 
 /// The markers that have been read. Each resolved item takes 16 bytes.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Markers {
     resolved: BTreeSet<u128>,
     /// The old and the new name, by the sequence number of their marker.

@@ -20,6 +20,15 @@ use wal::inspect::{Entry, Found, LocatedRecord, LogView};
 /// The cursor that prevents the deletion of quarantined items until an operator resolves them.
 const OPERATOR_READER: (&str, &str) = ("operator", "keep");
 
+/// The reason of records whose tenant failed for too long.
+pub const TENANT_FAILED: &str = "tenant_failed";
+/// The reason of records whose tenant exceeds the maximum number.
+pub const TOO_MANY_TENANTS: &str = "too_many_tenants";
+/// The reason of records that an operator has taken out of a backlog.
+pub const SET_ASIDE: &str = "set_aside";
+/// The reason of records whose outcome is missing.
+pub const UNACCOUNTED: &str = "unaccounted";
+
 /// Metadata of a quarantined item.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
@@ -53,6 +62,17 @@ pub struct Header {
     /// Whether a stage may have changed the records after they were routed, so that a replay must not route them again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_tenant: bool,
+    /// Whether another backend had confirmed the records, and their destination may give up such records.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_confirmed_elsewhere: bool,
+}
+
+impl Header {
+    /// Whether the item may be the only copy of records that nothing is wrong with.
+    pub fn must_be_kept(&self) -> bool {
+        let is_valid = [TENANT_FAILED, TOO_MANY_TENANTS, SET_ASIDE, UNACCOUNTED].contains(&self.reason.as_str());
+        is_valid && !self.is_confirmed_elsewhere
+    }
 }
 
 /// Decodes the payload of a quarantine frame. Returns `None` if it is invalid or a marker.

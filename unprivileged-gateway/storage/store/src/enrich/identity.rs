@@ -6,6 +6,35 @@ use model::wire::{Fields, Value};
 use pods::object::Pod;
 use std::net::IpAddr;
 
+/// Returns the name and the encoded value of each attribute of the resource of a `Resource{Logs,Spans,Metrics}`.
+fn attributes(content: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    let resources = children(content, resource_group::RESOURCE);
+    resources.flat_map(|bytes| children(bytes, resource::ATTRIBUTES)).map(name_and_value)
+}
+
+fn name_and_value(pair: &[u8]) -> (&[u8], &[u8]) {
+    let mut name: &[u8] = &[];
+    let mut any: &[u8] = &[];
+    for field in Fields(pair).readable() {
+        match field {
+            (key_value::KEY, Value::Bytes(bytes)) => name = bytes,
+            (key_value::VALUE, Value::Bytes(bytes)) => any = bytes,
+            _ => {}
+        }
+    }
+    (name, any)
+}
+
+fn text_of(any: &[u8]) -> Option<&[u8]> {
+    let Ok((any_value::STRING_VALUE, Value::Bytes(text))) = Fields(any).last()? else { return None };
+    Some(text)
+}
+
+/// Returns the attributes of a resource whose values are text that is not empty.
+pub(super) fn text_attributes(content: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    attributes(content).filter_map(|(name, any)| Some((name, text_of(any).filter(|text| !text.is_empty())?)))
+}
+
 /// The attributes of a resource that identify its origin. A missing one is empty.
 #[derive(Debug, Default)]
 pub(super) struct Identity<'a> {
@@ -33,20 +62,10 @@ impl<'a> Identity<'a> {
     /// Reads the resource of a `Resource{Logs,Spans,Metrics}`, and passes the name of each attribute to `seen`.
     pub(super) fn of_resource(content: &'a [u8], mut seen: impl FnMut(&[u8])) -> Identity<'a> {
         let mut identity = Identity::default();
-        let resources = children(content, resource_group::RESOURCE);
-        for pair in resources.flat_map(|bytes| children(bytes, resource::ATTRIBUTES)) {
-            let mut name: &[u8] = &[];
-            let mut any: &[u8] = &[];
-            for field in Fields(pair).readable() {
-                match field {
-                    (key_value::KEY, Value::Bytes(bytes)) => name = bytes,
-                    (key_value::VALUE, Value::Bytes(bytes)) => any = bytes,
-                    _ => {}
-                }
-            }
+        for (name, any) in attributes(content) {
             seen(name);
             if let Some(field) = identity.field(name)
-                && let Some(Ok((any_value::STRING_VALUE, Value::Bytes(text)))) = Fields(any).last()
+                && let Some(text) = text_of(any)
             {
                 *field = str::from_utf8(text).unwrap_or_default();
             }

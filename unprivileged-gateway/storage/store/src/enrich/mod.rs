@@ -3,6 +3,7 @@
 //! Invariant: metadata is stored with the frame on receipt, so retries send the same bytes. Records wait briefly for a
 //! pod that may be starting, and get no metadata if it is still unknown afterwards.
 
+mod disputed;
 mod identity;
 pub mod lines;
 mod names;

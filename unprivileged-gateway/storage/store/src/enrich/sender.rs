@@ -37,6 +37,8 @@ impl Sender {
 pub struct PodFinder<'a> {
     pub(super) pods: &'a PodIndex,
     sender: Sender,
+    /// The sender as it has connected, also once its resources have made it count as a forwarder.
+    connection: Sender,
     /// When the request began to wait for the watch, or `None` in its first attempt.
     waiting_since: Option<Instant>,
     /// It is `None` until a resource needs the address of the connection.
@@ -96,6 +98,7 @@ impl<'a> PodFinder<'a> {
         PodFinder {
             pods,
             sender,
+            connection: sender,
             waiting_since,
             peer: None,
             counts: RequestAttribution::default(),
@@ -127,7 +130,8 @@ impl<'a> PodFinder<'a> {
         }
 
         let forwarder = Sender { via: Via::Forwarded, ..sender };
-        let mut retried = PodFinder::new(pods, forwarder, waiting_since, is_required);
+        let mut retried =
+            PodFinder { connection: sender, ..PodFinder::new(pods, forwarder, waiting_since, is_required) };
         let result = work(&mut retried);
         // Only a lookup by the connection's address can notice a restarted container.
         retried.needs.container = finder.needs.container;
@@ -152,6 +156,12 @@ impl<'a> PodFinder<'a> {
     /// Whether the connection's address was a pod's until a moment ago.
     pub(super) fn is_contested(&self) -> bool {
         matches!(self.peer, Some(Peer::Direct(AddressOwner::Contested)))
+    }
+
+    /// Returns the pod behind the connection, unless it is known to pass on the records of others.
+    pub(super) fn sending_pod(&self) -> Option<Arc<Pod>> {
+        let Peer::Direct(owner) = Peer::look_up(self.pods, self.connection, self.waiting_since) else { return None };
+        pod_of(&owner).ok().cloned()
     }
 
     pub(super) fn find(&mut self, identity: &Identity<'_>) -> Option<Arc<Pod>> {

@@ -4,15 +4,16 @@
 //! [`super::log_schedule`] limits their rate.
 
 use super::log_schedule::{OutageLine, Outages, Reminder, Totals};
-use super::{AT_MOST, Health, Ledger, MAX_AGE, QUARANTINE_FULL};
+use super::{AT_MOST, Health, Ledger, MAX_AGE, QUARANTINE_FULL, WAL_FULL};
 use std::time::Instant;
 use telemetry::{ExportProtocol, Rejection, Suspects};
 
 /// The rules that delete undelivered records, each with its message.
-const DROP_MESSAGES: [(&str, &str); 3] = [
+const DROP_MESSAGES: [(&str, &str); 4] = [
     (AT_MOST, "backlog exceeds `at_most`; dropping the oldest records"),
     (MAX_AGE, "backlog is older than `max_age`; dropping the oldest records"),
-    (QUARANTINE_FULL, "quarantine is full and `on_quarantine_full` is `drop`; dropping rejected records"),
+    (WAL_FULL, "backlog fills the WAL; dropping the oldest records that another backend has confirmed"),
+    (QUARANTINE_FULL, "quarantine is full; dropping rejected records"),
 ];
 
 const OUT_OF_ORDER_HINT: &str = "the receiver needs an out-of-order window that covers the age of these samples \

@@ -32,7 +32,9 @@ use wal::{DestinationId, Log};
 pub const AT_MOST: &str = "at_most";
 /// The rule under which records older than their destination's `max_age` are dropped.
 pub const MAX_AGE: &str = "max_age";
-/// The rule under which a destination with `on_quarantine_full: drop` drops rejected records that do not fit.
+/// The rule under which a failing destination drops confirmed records when the WAL is almost full.
+pub const WAL_FULL: &str = "wal_full";
+/// The rule under which rejected records are dropped for lack of space in the quarantine.
 pub const QUARANTINE_FULL: &str = "quarantine_full";
 /// The rule for records that a destination with `intake: false` does not get.
 pub const INTAKE_OFF: &str = "intake_off";
@@ -55,10 +57,12 @@ pub enum DropRule {
     MaxAge,
     /// What the destination needs of the frames has been copied to the end of the WAL, so nothing is lost.
     Moved,
+    /// Another backend has confirmed the records, or they have been copied to the end of the WAL.
+    WalFull,
 }
 
 impl DropRule {
-    const ALL: [DropRule; 3] = [DropRule::AtMost, DropRule::MaxAge, DropRule::Moved];
+    const ALL: [DropRule; 4] = [DropRule::AtMost, DropRule::MaxAge, DropRule::Moved, DropRule::WalFull];
 
     /// The label `rule` under which its drops are counted.
     pub const fn name(self) -> &'static str {
@@ -66,6 +70,7 @@ impl DropRule {
             DropRule::AtMost => AT_MOST,
             DropRule::MaxAge => MAX_AGE,
             DropRule::Moved => "moved",
+            DropRule::WalFull => WAL_FULL,
         }
     }
 }
@@ -114,10 +119,17 @@ pub struct Ledger {
     set_aside: AtomicBool,
     /// For each [`DropRule`], records below this number are dropped instead of sent.
     floors: [AtomicU64; DropRule::ALL.len()],
+    /// The records below the floor of [`DropRule::WalFull`] that have been copied, and so do not count as dropped.
+    copied: AtomicU64,
+    /// The time of [`Health::failing_since_ms`] on a clock that does not step.
+    failing_since: Mutex<Option<Instant>>,
     /// Records beyond the cursor that are already counted.
     ahead: AtomicU64,
     /// The first frame with a record that has no outcome, or 0 if the reader has not reported one.
     unfinished_seq: AtomicU64,
+    /// The checkpoints of the destination's encoders need no frame before this one.
+    state_saved_upto: AtomicU64,
+    save_requested: tokio::sync::Notify,
     reader: Mutex<CurrentReader>,
     /// The last time at which the delivery loop did something, or the later one for which it has planned an attempt.
     active_until: Mutex<Instant>,
@@ -153,8 +165,12 @@ impl Ledger {
             announced: Mutex::default(),
             set_aside: AtomicBool::default(),
             floors: Default::default(),
+            copied: AtomicU64::default(),
+            failing_since: Mutex::default(),
             ahead: ahead.into(),
             unfinished_seq: AtomicU64::default(),
+            state_saved_upto: u64::MAX.into(),
+            save_requested: tokio::sync::Notify::new(),
             reader: Mutex::new(CurrentReader::after(counted.upto)),
             active_until: Mutex::new(telemetry::now()),
         }
@@ -242,6 +258,9 @@ impl Ledger {
 
         let now_ms = unix_ms();
         let mut health = self.health.lock();
+        if health.failing_since_ms.is_none() {
+            *self.failing_since.lock() = Some(telemetry::now());
+        }
         health.state = state;
         health.failing_since_ms.get_or_insert(now_ms);
         let since_ms = health.refusal.as_ref().map_or(now_ms, |refusal| refusal.since_ms);
@@ -355,6 +374,25 @@ impl Ledger {
         }
     }
 
+    /// Notes that the encoders have saved the state that the frames before `seq` have given them.
+    pub fn note_state_saved(&self, seq: u64) {
+        self.state_saved_upto.store(seq, Ordering::Relaxed);
+    }
+
+    /// Returns whether the frames before `seq` can be deleted without a loss of state. If not, it asks for a save.
+    pub(crate) fn has_saved_state(&self, seq: u64) -> bool {
+        let is_saved = self.state_saved_upto.load(Ordering::Relaxed) >= seq;
+        if !is_saved {
+            self.save_requested.notify_one();
+        }
+        is_saved
+    }
+
+    /// Resolves when a purge waits for the encoders' state.
+    pub async fn save_requested(&self) {
+        self.save_requested.notified().await;
+    }
+
     /// Asks the delivery loop to quarantine the records that the destination currently fails on.
     pub fn set_aside(&self) {
         self.set_aside.store(true, Ordering::Relaxed);
@@ -368,6 +406,26 @@ impl Ledger {
     /// Makes the delivery loop drop the records below `seq` under `rule`. A floor never decreases.
     pub fn drop_below(&self, seq: u64, rule: DropRule) {
         self.floors[rule as usize].fetch_max(seq, Ordering::Relaxed);
+    }
+
+    /// Notes that some of the records that the next floor of [`DropRule::WalFull`] passes have been copied.
+    pub(crate) fn note_copied(&self, records: u64) {
+        self.copied.fetch_add(records, Ordering::Relaxed);
+    }
+
+    /// Returns for how long all requests have failed. It is zero if only some fail, and `None` if none does.
+    pub(crate) fn failing_for(&self) -> Option<Duration> {
+        if self.health.lock().failing_since_ms.is_some() {
+            return self.failing_since.lock().map(|since| telemetry::now().saturating_duration_since(since));
+        }
+        self.fails_partly().then_some(Duration::ZERO)
+    }
+
+    /// Whether some records wait although the backend is up.
+    pub(crate) fn fails_partly(&self) -> bool {
+        let Health { suspects, limited, failing_tenants, is_quarantine_full, .. } = &*self.health.lock();
+        let has_suspects = suspects.as_ref().is_some_and(|suspects| suspects.others_accepted);
+        has_suspects || !limited.is_empty() || !failing_tenants.is_empty() || *is_quarantine_full
     }
 
     /// Returns the sequence number below which some rule drops records.

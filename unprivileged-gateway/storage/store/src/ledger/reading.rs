@@ -10,7 +10,7 @@
 //! its steps are ignored.
 
 use super::credit::Credit;
-use super::{CursorStep, Ledger};
+use super::{CursorStep, Ledger, WAL_FULL};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -112,14 +112,15 @@ impl Ledger {
         let first_time = credit.deduct(counts);
         let quarantined: Vec<(&str, RecordsAndBytes)> =
             counts.quarantined.iter().map(|(reason, loss)| (*reason, *loss)).collect();
-        let dropped: Vec<(&str, u64)> = counts.dropped.iter().map(|(rule, records)| (*rule, *records)).collect();
+        let mut dropped: Vec<(&str, u64)> = counts.dropped.iter().map(|(rule, records)| (*rule, *records)).collect();
+        let copied = self.remove_copied(&mut dropped);
         let finished = FinishedRecords {
             sent: first_time.sent,
             sent_bytes: counts.bytes,
             quarantined: &quarantined,
             dropped: &dropped,
             damaged: counts.damaged,
-            unwanted: first_time.unwanted,
+            unwanted: first_time.unwanted + copied,
             cut: counts.cut,
         };
 
@@ -135,6 +136,16 @@ impl Ledger {
         if outcomes_after_old_cursor < step.items {
             self.unaccounted(step.items - outcomes_after_old_cursor);
         }
+    }
+
+    /// Takes the records that are sent later as copies out of the dropped ones, and returns their number.
+    fn remove_copied(&self, dropped: &mut Vec<(&str, u64)>) -> u64 {
+        let Some((_, records)) = dropped.iter_mut().find(|(rule, _)| *rule == WAL_FULL) else { return 0 };
+        let copied = self.copied.load(Relaxed).min(*records);
+        self.copied.fetch_sub(copied, Relaxed);
+        *records -= copied;
+        dropped.retain(|(_, records)| *records > 0);
+        copied
     }
 
     /// Stores how many records are ahead, given the number of `outcomes` that are counted after the cursor.

@@ -2,7 +2,9 @@
 //!
 //! Invariant: each record is counted under exactly one outcome, and no outcome is the remainder of the others.
 
+use crate::confirmed::Coverage;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use telemetry::RecordsAndBytes;
 
 /// What has happened to a record. A later variant is worse than an earlier one.
@@ -84,6 +86,8 @@ pub struct CursorStep {
     pub items: u64,
     /// The outcomes of newly finished records, whether or not the cursor passes them.
     pub counts: Counts,
+    /// Those of the passed frames that the backend has confirmed.
+    pub confirmed: Vec<(Range<u64>, Coverage)>,
 }
 
 impl CursorStep {
@@ -92,5 +96,14 @@ impl CursorStep {
         self.seq = end;
         self.sent_upto = end;
         self.items += items;
+    }
+
+    /// Notes how much of some frames the backend has confirmed. They must follow those of the previous call.
+    pub fn confirm(&mut self, seqs: Range<u64>, coverage: Coverage) {
+        match self.confirmed.last_mut() {
+            _ if seqs.is_empty() || coverage == Coverage::Unknown => {}
+            Some((last, known)) if last.end == seqs.start && *known == coverage => last.end = seqs.end,
+            _ => self.confirmed.push((seqs, coverage)),
+        }
     }
 }

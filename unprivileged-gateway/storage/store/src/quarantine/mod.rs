@@ -1,20 +1,23 @@
 //! The quarantine: a fifth WAL with the records that backends rejected permanently.
 //!
-//! Invariant: an item is synced here before the cursor passes it, and it leaves only by a replay or a purge. The
-//! quarantine is guaranteed 1/50 of `storage.max`. When it is full it refuses new items as [`RefusalReason::Full`].
+//! Invariant: an item is synced here before the cursor passes it, and it leaves only by a replay, a purge, or a counted
+//! drop when its space is needed. The quarantine is guaranteed 1/50 of `storage.max`. When it is full it refuses new
+//! items as [`RefusalReason::Full`].
 //!
-//! An *item* holds records that were rejected together, and is *resolved* by a replay or a purge. The *operator's
-//! cursor* keeps the items after it on the disk. A *marker* is a frame that lists resolved items after that cursor, or
-//! that renames a destination.
+//! An *item* holds records that were rejected together, and is *resolved* when it leaves. The *operator's cursor* keeps
+//! the items after it on the disk. A *marker* is a frame that lists resolved items after that cursor, or that renames a
+//! destination.
 //!
 //! [`frames::quarantine`] has the format of its frames.
 
 mod purge;
 mod resolve;
+mod shrink;
 #[cfg(test)]
 mod tests;
 
 pub use frames::quarantine::{Header, ItemFormat, Markers, Summary, open, quarantine_start};
+pub use frames::quarantine::{SET_ASIDE, TENANT_FAILED, TOO_MANY_TENANTS, UNACCOUNTED};
 pub use purge::{PURGED, preview_purge};
 pub use resolve::{Resolver, Selection, StoredItem, unresolved};
 
@@ -30,7 +33,7 @@ use std::iter::Peekable;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::vec;
 use telemetry::{Telemetry, now_ns};
 use wal::inspect::LogView;
@@ -40,6 +43,9 @@ use wal::{Appended, Codec, DestinationId, Frame, NewFrame, Outcome, QUARANTINE, 
 const GROUP_BYTES: u64 = 4 << 20;
 /// An existing quarantine is counted at startup only up to this size.
 const COUNTED_AT_START_MAX: u64 = 1 << 30;
+
+/// How long a replay or a purge waits while the oldest items are being dropped.
+const RESOLVING_WAIT: Duration = Duration::from_secs(1);
 
 const SYNC_FAILED: &str = "failed to sync the quarantine WAL";
 
@@ -131,6 +137,15 @@ impl QuarantineItem {
         self.header.keeps_tenant = true;
     }
 
+    /// Allows the item to be dropped when its space is needed, whatever its reason.
+    pub fn note_confirmed_elsewhere(&mut self) {
+        self.header.is_confirmed_elsewhere = true;
+    }
+
+    pub(crate) fn must_be_kept(&self) -> bool {
+        self.header.must_be_kept()
+    }
+
     pub fn with_payload(mut self, payload: Bytes, items: u64) -> QuarantineItem {
         self.payload = payload;
         self.items = items;
@@ -156,6 +171,10 @@ struct Inner {
     node: String,
     /// What the current stages hide. The destinations restart when it changes, so their items have passed it.
     hidden: Mutex<Marks>,
+    /// Whoever uses a [`Resolver`] holds this lock.
+    resolving: Mutex<()>,
+    /// The end of the pause after an attempt to free space has failed.
+    shrinks_again_at: Mutex<Option<Instant>>,
     committer: Committer,
     telemetry: Telemetry,
 }
@@ -183,6 +202,8 @@ impl QuarantineLog {
             resolved: Mutex::default(),
             node: node.to_owned(),
             hidden: Mutex::default(),
+            resolving: Mutex::default(),
+            shrinks_again_at: Mutex::default(),
             committer,
             telemetry,
         })))
@@ -199,6 +220,11 @@ impl QuarantineLog {
 
     pub fn committer(&self) -> &Committer {
         &self.0.committer
+    }
+
+    /// Returns the right to resolve items, or `None` if a replay or a purge has it.
+    pub fn lock_for_resolving(&self) -> Option<MutexGuard<'_, ()>> {
+        self.0.resolving.try_lock_for(RESOLVING_WAIT)
     }
 
     pub fn stop(&self) {

@@ -12,10 +12,10 @@ pub const PURGED: &str = "purged";
 
 /// Items, records and bytes, by destination and signal.
 #[derive(Default)]
-struct Totals(BTreeMap<(String, String), [u64; 3]>);
+pub(super) struct Totals(BTreeMap<(String, String), [u64; 3]>);
 
 impl Totals {
-    fn add(&mut self, header: &Header, bytes: usize) {
+    pub(super) fn add(&mut self, header: &Header, bytes: usize) {
         let [items, records, size] = self.0.entry((header.destination.clone(), header.signal.clone())).or_default();
         *items += 1;
         *records += header.items;
@@ -60,19 +60,23 @@ impl QuarantineLog {
                 unsaved.add(header, bytes.len());
             }
             if resolver.note(&item, selected.is_some())? {
-                self.report_purged(std::mem::take(&mut unsaved));
+                self.report_dropped(std::mem::take(&mut unsaved), PURGED);
             }
         }
         resolver.finish(view)?;
-        self.report_purged(unsaved);
+        self.report_dropped(unsaved, PURGED);
         Ok(all.response(true))
     }
 
-    fn report_purged(&self, totals: Totals) {
+    pub(super) fn report_dropped(&self, totals: Totals, rule: &'static str) {
+        let message = match rule {
+            PURGED => "records deleted by `wal quarantine purge`",
+            _ => "the oldest rejected records are dropped, because their space is needed",
+        };
         for ((destination, signal), [_, records, bytes]) in totals.0 {
-            tracing::warn!(destination, signal, records, bytes, "records deleted by `wal quarantine purge`");
+            tracing::warn!(destination, signal, records, bytes, "{message}");
             if let Some(signal) = Signal::ALL.into_iter().find(|known| known.name() == signal) {
-                self.0.telemetry.dropped(signal, PURGED, records);
+                self.0.telemetry.dropped(signal, rule, records);
             }
         }
     }

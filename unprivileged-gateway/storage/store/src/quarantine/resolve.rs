@@ -64,7 +64,13 @@ pub struct StoredItem {
     content: Option<(Header, Bytes)>,
 }
 
-fn read_failed(error: io::Error) -> Refusal {
+impl StoredItem {
+    pub(super) fn stored_bytes(&self) -> u64 {
+        self.frame.payload.len() as u64
+    }
+}
+
+pub(super) fn read_failed(error: io::Error) -> Refusal {
     refusal(RefusalReason::DiskFailed, format!("cannot read the {QUARANTINE}: {error}; check the disk, and try again"))
 }
 
@@ -76,11 +82,18 @@ pub fn unresolved(view: &LogView) -> Result<impl Iterator<Item = Result<StoredIt
         let frame = frame.map_err(read_failed)?;
         markers.read(frame.seq, &frame.payload);
     }
+    Ok(unresolved_with(view, markers))
+}
 
-    Ok(frames(view, start).filter_map(move |frame| match frame {
+/// Like [`unresolved`], for a caller that has all markers of `view`.
+pub(super) fn unresolved_with(
+    view: &LogView,
+    mut markers: Markers,
+) -> impl Iterator<Item = Result<StoredItem, Refusal>> {
+    frames(view, quarantine_start(view)).filter_map(move |frame| match frame {
         Ok(frame) => unresolved_item(frame, &mut markers).map(Ok),
         Err(error) => Some(Err(read_failed(error))),
-    }))
+    })
 }
 
 fn unresolved_item(frame: Frame, markers: &mut Markers) -> Option<StoredItem> {

@@ -107,7 +107,7 @@ impl Generation {
 }
 
 /// Sorts ranges, and joins those that touch or overlap.
-fn join_ranges(ranges: &mut Vec<Range<u64>>) {
+pub(crate) fn join_ranges(ranges: &mut Vec<Range<u64>>) {
     ranges.sort_unstable_by_key(|seqs| seqs.start);
     ranges.dedup_by(|later, earlier| {
         let is_joined = later.start <= earlier.end;

@@ -334,6 +334,7 @@ pub(crate) fn metadata_of_lines(closing: &IntakeMetadata, source: &LogFileInfo) 
         released: closing.released.clone(),
         rules: closing.rules.clone(),
         hidden: closing.hidden.clone(),
+        clock: closing.clock,
         ..IntakeMetadata::default()
     }
 }

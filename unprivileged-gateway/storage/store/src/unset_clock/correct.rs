@@ -23,6 +23,8 @@ pub(super) fn may_have_own_times(kind: FrameKind, intake_meta: &IntakeMetadata) 
         FrameKind::LogChunk | FrameKind::LogRecords => true,
         FrameKind::OtlpLogs => !is_of_journal(intake_meta),
         FrameKind::Series => !intake_meta.is_pushed(),
+        // Their `target_info` has that time, which also decides whether a point is too far ahead.
+        FrameKind::OtlpMetrics => true,
         _ => false,
     }
 }

@@ -27,7 +27,8 @@ impl Machine {
     fn boot(error: i64, wait: Option<Duration>) -> Machine {
         let origin = Instant::now();
         simulate(origin, (BOOT_TIME + error) as u64);
-        Machine { origin, uptime_s: 0, clock: UnsetClock::new(wait, Vec::new(), "first", Telemetry::new()) }
+        let start = Start { wait, boots: Vec::new(), boot_id: Some("first"), is_behind: error <= -DAY };
+        Machine { origin, uptime_s: 0, clock: UnsetClock::new(start, Telemetry::new()) }
     }
 
     fn at(&mut self, uptime_s: i64, error: i64, is_synchronised: bool) {
@@ -38,7 +39,8 @@ impl Machine {
     }
 
     fn restart(&mut self, boot_id: &str, wait: Option<Duration>) {
-        self.clock = UnsetClock::new(wait, self.clock.boots(), boot_id, self.clock.telemetry.clone());
+        let start = Start { wait, boots: self.clock.boots(), boot_id: Some(boot_id), is_behind: false };
+        self.clock = UnsetClock::new(start, self.clock.telemetry.clone());
     }
 
     fn frame(&self, kind: FrameKind, mut intake_meta: IntakeMetadata, raw: &[u8]) -> Frame {
@@ -77,7 +79,6 @@ impl Machine {
     /// Checks that the stated time is unchanged, and returns the other one in seconds since the true time of the boot.
     fn delivered_s(&self, frame: &Frame) -> i64 {
         let decoded = frame_codec::open(&self.clock.corrected(frame).unwrap_or(frame.clone())).unwrap();
-        assert_eq!(decoded.intake_meta.clock, None);
         let times: Vec<u64> = match decoded.kind {
             FrameKind::LogRecords => stored::records(&decoded.raw).map(|record| record.at).collect(),
             FrameKind::LogChunk => vec![STATED, decoded.intake_meta.received_at],
@@ -162,11 +163,29 @@ fn a_step_that_the_kernel_is_not_told_of_ends_the_wait_and_later_steps_change_no
 }
 
 #[test]
-fn without_the_key_nothing_is_marked_or_waits() {
-    let mut machine = Machine::boot(-DAY, None);
-    machine.at(10, -DAY, false);
-    let frames = [machine.scrape(), machine.lines(now_ns()), machine.entries(10, -DAY)];
-    assert!(!machine.clock.is_waiting() && machine.clock.boots().is_empty());
-    machine.at(20, 0, true);
-    assert_eq!(frames.map(|frame| machine.delivered_s(&frame)), [10 - 86_400; 3]);
+fn without_the_key_times_are_corrected_and_only_a_clock_that_is_behind_is_awaited() {
+    for (error, is_behind) in [(-DAY, true), (-3_600 * SECOND, false), (DAY, false)] {
+        let mut machine = Machine::boot(error, None);
+        machine.at(10, error, false);
+        let frames = [machine.scrape(), machine.lines(now_ns()), machine.entries(10, error)];
+        assert_eq!(machine.clock.is_waiting(), is_behind);
+        assert!(frames.iter().all(|frame| machine.clock.corrected(frame).is_none()), "nothing has stepped yet");
+
+        machine.at(20, 0, true);
+        machine.restart("second", None);
+        assert_eq!(frames.map(|frame| machine.delivered_s(&frame)), [10; 3]);
+    }
+}
+
+#[test]
+fn a_clock_is_doubted_after_a_boot_and_while_it_is_behind_until_it_is_set() {
+    for (error, expected) in [(-DAY, [true, true, false]), (0, [true, false, false])] {
+        let mut machine = Machine::boot(error, None);
+        let doubts = [(10, false), (5_000, false), (5_001, true)].map(|(uptime_s, is_synchronised)| {
+            machine.at(uptime_s, error, is_synchronised);
+            let points = machine.frame(FrameKind::OtlpMetrics, IntakeMetadata::default(), b"");
+            frame_codec::open(&points).unwrap().intake_meta.clock.is_some_and(|mark| mark.is_doubted)
+        });
+        assert_eq!(doubts, expected);
+    }
 }

@@ -28,6 +28,10 @@ impl Storage {
     }
 
     fn open(&self, start: u64) -> (Log, Recovery) {
+        self.open_knowing(start, None)
+    }
+
+    fn open_knowing(&self, start: u64, known_end: Option<LogEnd>) -> (Log, Recovery) {
         let epoch = Epoch { counter: start, random: start };
         let mut nonce = start << 32;
         let nonce = Box::new(move || {
@@ -35,7 +39,7 @@ impl Storage {
             nonce
         });
         let options = LogOptions::new("logs", NodeId([1; 16]), epoch, Space::new(1 << 30, &["logs"]), nonce);
-        let options = LogOptions { segment_bytes: 16 << 10, tail_bytes: 0, ..options };
+        let options = LogOptions { segment_bytes: 16 << 10, tail_bytes: 0, known_end, ..options };
         let disk = RealDisk::open(&self.0.path().join("logs")).unwrap();
         let (log, recovery) = Log::open(Arc::new(disk), options, 1).unwrap();
         log.register(&[destination("a")], 1).unwrap();
@@ -104,6 +108,28 @@ const LOSSES: [Loss; 6] = [
         zero(&all[1..2]);
     }),
 ];
+
+#[test]
+fn the_records_of_deleted_newest_segments_are_counted_once_and_their_numbers_are_not_reused() {
+    for deleted in [0, 1, 2] {
+        let (storage, log) = Storage::filled();
+        let end = log.synced_end().unwrap();
+        drop(log);
+        let all = storage.segments();
+        remove(&all[all.len() - deleted..]);
+
+        let (log, recovery) = storage.open_knowing(2, Some(end));
+        assert_eq!(recovery.damaged.is_empty(), deleted == 0);
+        assert!(log.end().0 >= end.next_seq && log.synced_end().unwrap().segment > end.segment);
+        append(&log);
+        let (read, damaged) = deliver(&log);
+        let passed = log.cursor(&destination("a").id()).unwrap().items;
+        assert_eq!((passed + read + damaged, damaged == 0), ((FRAMES + 1) * ITEMS, deleted == 0));
+
+        drop(log);
+        assert_eq!(storage.open_knowing(3, Some(end)).1.damaged, []);
+    }
+}
 
 #[test]
 fn a_loss_while_the_wal_is_closed_is_counted_by_verification_recovery_and_readers() {

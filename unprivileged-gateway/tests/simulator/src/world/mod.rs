@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use store::Store;
 use store::budget::BudgetShare;
-use store::quarantine::{Resolver, Selection, unresolved};
+use store::quarantine::{Header, Resolver, Selection, StoredItem, unresolved};
 
 /// The backlogs must drain within this time once everything has healed. A stream has ten minutes of patience.
 const DRAIN_SECONDS_MAX: u64 = 900;
@@ -31,6 +31,8 @@ pub(crate) struct Totals {
     pub(crate) overtaken: u64,
     pub(crate) quarantined: u64,
     pub(crate) damaged: u64,
+    /// The records that failing destinations have dropped for a full WAL.
+    pub(crate) given_up: u64,
     pub(crate) refused: u64,
     /// The second in which a request was last refused.
     pub(crate) last_refused_s: u64,
@@ -51,6 +53,7 @@ impl Totals {
         self.overtaken += run.overtaken;
         self.quarantined += run.quarantined;
         self.damaged += run.damaged;
+        self.given_up += run.given_up;
         self.refused += run.refused;
         self.seconds += run.seconds;
         self.hung_seconds += run.hung_seconds;
@@ -84,6 +87,15 @@ pub(crate) fn run(scenario: &Scenario) -> Result<Totals, String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     let result = catch_unwind(AssertUnwindSafe(|| runtime.block_on(async { World::new(scenario).run().await })));
     result.unwrap_or_else(|panic| Err(format!("panicked: {:?}", panic.downcast_ref::<String>())))
+}
+
+/// Returns the header, the backend and the records of an item in the quarantine.
+fn read_item<'a>(oracle: &Oracle, item: &'a StoredItem) -> (&'a Header, usize, Vec<usize>) {
+    let (header, bytes) = Selection::default().of(item).expect("a quarantined item should be readable");
+    let is_snappy = ["loki", "remote_write"].contains(&header.format.as_str());
+    let plain = if is_snappy { snap::raw::Decoder::new().decompress_vec(bytes).unwrap() } else { bytes.to_vec() };
+    let backend = Destination::backend_of(&header.destination).unwrap();
+    (header, backend, oracle.records_in(backend, &plain, header.format == "remote_write"))
 }
 
 impl World<'_> {
@@ -188,6 +200,7 @@ impl World<'_> {
                 self.commit(number);
             }
             self.check_hang(number);
+            self.note_droppable_items(number);
             let Some(process) = &mut self.members[number].process else { continue };
             // This check may wait for a commit.
             if process.hung_commit.is_none() {
@@ -233,6 +246,21 @@ impl World<'_> {
         }
     }
 
+    /// Shows the oracle the quarantine of a member that is short of space, before the gateway shortens it.
+    fn note_droppable_items(&self, member: usize) {
+        let Some(store) = self.members[member].process.as_ref().map(|process| &process.storage.store) else { return };
+        let mut logs = store.logs().map(|shard| shard.log.name()).chain([wal::QUARANTINE]);
+        if logs.all(|log| store.space().pressure(log).fraction < 0.6) {
+            return;
+        }
+        let Ok(view) = store.quarantine_view() else { return };
+        let mut oracle = self.oracle.lock();
+        for item in unresolved(&view).into_iter().flatten().map_while(Result::ok) {
+            let (header, backend, ids) = read_item(&oracle, &item);
+            oracle.may_leave_quarantine(backend, &header.reason, &ids);
+        }
+    }
+
     /// Gives the oracle the records in a quarantine, and purges it. Returns whether it could be read.
     fn empty_quarantine(&self, store: &Store) -> bool {
         let Ok(view) = store.quarantine_view() else { return false };
@@ -240,13 +268,8 @@ impl World<'_> {
         let Ok(items) = unresolved(&view) else { return false };
         for item in items {
             let Ok(item) = item else { return false };
-            let (header, bytes) = Selection::default().of(&item).expect("a quarantined item should be readable");
-            let is_snappy = ["loki", "remote_write"].contains(&header.format.as_str());
-            let plain =
-                if is_snappy { snap::raw::Decoder::new().decompress_vec(bytes).unwrap() } else { bytes.to_vec() };
-            let backend = Destination::backend_of(&header.destination).unwrap();
             let mut oracle = self.oracle.lock();
-            let ids = oracle.records_in(backend, &plain, header.format == "remote_write");
+            let (header, backend, ids) = read_item(&oracle, &item);
             oracle.trace(|| format!("the quarantine has {ids:?} of {}: {}", header.destination, header.reason));
             oracle.quarantined(backend, &header.reason, &ids);
             let _ = resolver.note(&item, true);
@@ -271,6 +294,7 @@ impl World<'_> {
         let totals = Totals {
             requests: oracle.requests,
             damaged: oracle.damaged(),
+            given_up: oracle.given_up(),
             repeated: oracle.repeats,
             overtaken: oracle.overtaken,
             delay: oracle.longest_delay,

@@ -19,7 +19,7 @@ use quinn::PathStats;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 use store::frame_codec;
-use store::{CursorStep, Outcome};
+use store::{Coverage, CursorStep, Outcome};
 use telemetry::{Request, now_ns};
 use wal::{Epoch, Frame};
 
@@ -59,6 +59,9 @@ impl Records {
         step.extend(end, self.total());
         step.counts.add(self.outcome, self.items, self.bytes);
         step.counts.add(Outcome::Unwanted, self.unwanted, 0);
+        if self.outcome == Outcome::Sent {
+            step.confirm(end - 1..end, Coverage::Selected);
+        }
     }
 }
 

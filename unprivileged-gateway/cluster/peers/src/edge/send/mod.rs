@@ -136,7 +136,7 @@ impl EdgeSettings {
         let id = self.recipient.id();
         let router = Router::new(id, &DestinationRef::Edge(&self.to).routing(), &self.files, signal);
         Ok(SenderSettings {
-            on_quarantine_full: self.to.common.on_quarantine_full,
+            backlog: store::backlog::BacklogSettings::of(DestinationRef::Edge(&self.to), &self.files),
             recipient: self.recipient.clone(),
             files: self.files.clone(),
             rate_limit: rate_limit.cloned(),

@@ -179,7 +179,7 @@ async fn enqueue(source: &Arc<FrameSource>, in_flight: &mut InFlight, batch: Rea
 #[cfg(test)]
 mod tests {
     use super::*;
-    use config::{Config, OnQuarantineFull};
+    use config::Config;
     use model::signal::Signal;
     use store::Storage;
     use store::backlog::Backlog;
@@ -214,7 +214,7 @@ mod tests {
         let stop = CancellationToken::new();
         let source = FrameSource {
             signal: Signal::Logs,
-            backlog: Backlog::new(store, shard.ledger(&id).unwrap(), OnQuarantineFull::Drop, stop.clone()),
+            backlog: Backlog::new(store, shard.ledger(&id).unwrap(), Default::default(), stop.clone()),
             recipient: Recipient::new(&config, &id),
             router: None,
             files: Arc::default(),

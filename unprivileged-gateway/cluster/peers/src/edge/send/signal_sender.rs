@@ -15,7 +15,6 @@ use super::link::Link;
 use super::open_stream::{CoreAbilities, End, Interruption, OpenStream, RETRY_DELAY, Step, StreamContext};
 use super::overtaking::Overtaking;
 use crate::wire::{Ack, Begin, Cause, Open, Reason, Refused};
-use config::OnQuarantineFull;
 use logs::chunk::FileLabels;
 use model::signal::Signal;
 use retry::Backoff;
@@ -23,6 +22,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use store::backlog::Backlog;
+use store::backlog::BacklogSettings;
 use store::reader::rate_limit::RateLimit;
 use store::reader::router::Router;
 use store::release::Recipient;
@@ -87,7 +87,7 @@ impl Retries {
 
 /// What the configuration of a destination decides for one [`SignalSender`].
 pub(super) struct SenderSettings {
-    pub(super) on_quarantine_full: OnQuarantineFull,
+    pub(super) backlog: BacklogSettings,
     pub(super) recipient: Recipient,
     pub(super) router: Option<Router>,
     pub(super) files: Arc<FileLabels>,
@@ -103,9 +103,9 @@ impl SignalSender {
         settings: SenderSettings,
         stop: &CancellationToken,
     ) -> Option<SignalSender> {
-        let SenderSettings { on_quarantine_full, recipient, router, files, rate_limit, fresh_first } = settings;
+        let SenderSettings { backlog, recipient, router, files, rate_limit, fresh_first } = settings;
         let ledger = log.ledger(recipient.id())?;
-        let backlog = Backlog::new(store, ledger.clone(), on_quarantine_full, stop.clone());
+        let backlog = Backlog::new(store, ledger.clone(), backlog, stop.clone());
 
         Some(SignalSender {
             source: Arc::new(FrameSource {
@@ -460,6 +460,7 @@ impl SignalSender {
         let last_seq = durable.upto.saturating_sub(1);
         let mut request = Request { shard: self.ledger.shard, last_seq, ..empty_request(self.signal()) };
         if let Some(step) = in_flight.settle(durable.upto, &mut request) {
+            self.source.backlog.note_confirmed(&step);
             self.reading.pass(&step, step.seq);
             self.ledger.requested(request);
         }

@@ -9,7 +9,7 @@ use crate::yaml_output::{Map, Yaml};
 /// The names of the priorities, in the order of their numbers.
 const PRIORITIES: [&str; 8] = ["emerg", "alert", "crit", "err", "warning", "notice", "info", "debug"];
 
-const FIRST_START: &str = "is not needed, because the first start begins with the newest 1,000 entries";
+const FIRST_START: &str = "is not needed, because the first start reads the last 7 hours";
 
 /// Converts the source of Alloy or Promtail. `job` is the default of that label.
 pub(crate) fn loki(

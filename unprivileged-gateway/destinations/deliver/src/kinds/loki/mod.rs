@@ -4,6 +4,7 @@
 //! streams of a push so that Loki reports them (ADR 34).
 
 mod encode;
+mod new_streams;
 mod rejections;
 mod restore;
 mod stream_rates;
@@ -25,7 +26,7 @@ use crate::transform::{EncodePosition, PushBatch, RecipientFilter, SpecialStream
 use bytes::Bytes;
 use http::header::CONTENT_ENCODING;
 use logs::chunk::FileLabels;
-use logs::loki::push_response::STREAM_RATE;
+use logs::loki::push_response::{STREAM_LIMIT, STREAM_RATE};
 use model::signal::Signal;
 use net::http::{NoReply, SetupError};
 use retry::Order;
@@ -103,9 +104,16 @@ impl PushEncoder {
         }
     }
 
-    /// Remembers the rate limit of a tenant's streams, if any entries were refused for it.
-    fn note_rate_limit(&mut self, tenant: &str, not_stored: &[Named]) {
+    /// Remembers what a response shows about the limits of a tenant, and about the streams that Loki has.
+    fn note_limits(&mut self, tenant: &str, push: &Push, not_stored: &[Named]) {
+        let (tenant_hash, now) = (crate::push::source_of(tenant), telemetry::now());
+        if not_stored.is_empty() {
+            self.rates.new_streams.note_accepted(tenant_hash, &push.streams, now);
+        }
         for entries in not_stored {
+            if entries.reason == STREAM_LIMIT {
+                self.rates.new_streams.note_refused(tenant_hash, &entries.push.streams, now);
+            }
             if entries.reason == STREAM_RATE
                 && let Remedy::Slower(throttle) = &entries.remedy
             {
@@ -143,7 +151,7 @@ impl Encoder for PushEncoder {
         }
 
         let is_any_stored = not_stored.iter().map(|entries| entries.push.items).sum::<u64>() < push.items;
-        self.note_rate_limit(tenant, &not_stored);
+        self.note_limits(tenant, push, &not_stored);
 
         // Loki reports limits only for the last stream, so it may have dropped entries of others even in a success.
         if let Some(doubtful) = rejections::unconfirmed_entries(push, &not_stored, self.rates.knows_limit(tenant)) {

@@ -55,7 +55,10 @@ fn choose_remedy(
 ) -> Option<(Remedy, logs::loki::Push)> {
     let unchanged = select(pushed, &rejected.entries, Change::default())?;
     match rejected.reason {
-        STREAM_RATE | STREAM_LIMIT => {
+        STREAM_LIMIT => {
+            Some((Remedy::Later(Throttle { bytes_per_s: None, retry_after: response.retry_after }), unchanged))
+        }
+        STREAM_RATE => {
             let bytes_per_s = push_response::stream_rate(&response.message);
             Some((Remedy::Slower(Throttle { bytes_per_s, retry_after: response.retry_after }), unchanged))
         }
@@ -111,6 +114,9 @@ pub(crate) fn unconfirmed_entries(push: &Push, named: &[Named], is_rate_limited:
     let numbers: BTreeSet<usize> = numbers.filter(|number| !is_named(named, *number)).collect();
     let push = push.with_entries(select(&pushed, &numbers, Change::default())?, false);
     let text = "Loki limits streams, and reports that only for the last stream of a push".to_owned();
+    if is_count_limited {
+        return Some(Named { push, numbers, remedy: Remedy::Later(Throttle::default()), reason: STREAM_LIMIT, text });
+    }
     Some(Named { push, numbers, remedy: Remedy::Slower(Throttle::default()), reason: STREAM_RATE, text })
 }
 

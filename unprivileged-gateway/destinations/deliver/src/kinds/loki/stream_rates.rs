@@ -6,8 +6,7 @@
 //!
 //! Invariant: a stream precedes another in a push only if it needs no more than a stream that comes or has come last.
 //! It therefore cannot reach the limit before Loki has reported it. Once Loki has, streams near it are sent alone.
-//! Likewise, a stream that is busy for the first time precedes only another such stream, which Loki would refuse too if
-//! the tenant had too many streams.
+//! A stream that Loki may not have yet comes last too, or else precedes another such stream; see [`NewStreams`].
 //!
 //! Limitations: the loads are computed when a push is encoded, and only for rates that differ by a factor of two.
 //! Limits below [`RATE_MIN`] are not expected. Other senders of the same stream are only estimated.
@@ -18,6 +17,7 @@
 //! For example, a stream sends 100 KiB twice, a second apart. At 64 KiB/s it needs a burst of 136 KiB, and at 128 KiB/s
 //! or more one of 100 KiB. A stream that needs no more at any rate may precede it, whatever Loki's limit is.
 
+use super::new_streams::NewStreams;
 use crate::push::{Unconfirmed, source_of};
 use logs::loki::{Amount, Part};
 use std::collections::HashMap;
@@ -75,8 +75,6 @@ struct Stream {
     rated_at: Instant,
     /// The time at which its old entries were last given a separate push; see [`OLD_PROVEN_FOR`].
     old_since: Option<Instant>,
-    /// The time of the round in which it was first busy.
-    busy_since: Option<Instant>,
 }
 
 impl Stream {
@@ -95,7 +93,7 @@ impl Stream {
 struct LoadedPart<T> {
     part: T,
     load: Load,
-    /// Whether the stream is busy for the first time.
+    /// Whether Loki may not have the stream yet.
     is_new: bool,
 }
 
@@ -121,6 +119,7 @@ pub(crate) struct StreamRates {
     /// The key is the hash of the tenant and that of the labels.
     streams: HashMap<(u64, u64), Stream>,
     tenants: HashMap<u64, Tenant>,
+    pub(super) new_streams: NewStreams,
     /// The other shards and gateways, each of which is assumed to send as much of a stream as this one.
     other_senders: usize,
 }
@@ -179,12 +178,12 @@ impl Round<'_> {
     fn stream(&mut self, labels: &str) -> &mut Stream {
         let load = Load::default();
         let now = self.now;
-        let new = Stream { load, loaded_at: now, rate: 0.0, rated_at: now, old_since: None, busy_since: None };
+        let new = Stream { load, loaded_at: now, rate: 0.0, rated_at: now, old_since: None };
         self.rates.streams.entry((self.tenant, source_of(labels))).or_insert(new)
     }
 
-    /// Returns whether a stream needs pushes of its own, because Loki may find its entries too old, or because it has
-    /// reached half of the limit. This adds `amount` to the stream's rate, so call it once for each stream.
+    /// Returns whether a stream needs pushes of its own, because Loki may find its entries too old or refuse the stream, or
+    /// because it has reached half of the limit. This adds `amount` to the stream's rate, so call it once for each stream.
     pub(crate) fn is_alone(&mut self, labels: &str, amount: Amount) -> bool {
         let now = self.now;
         let others = self.rates.other_senders;
@@ -200,7 +199,8 @@ impl Round<'_> {
             stream.old_since = Some(now);
             return true;
         }
-        limit.is_some_and(|limit| stream.rate >= limit / 2.0)
+        let is_near_limit = limit.is_some_and(|limit| stream.rate >= limit / 2.0);
+        is_near_limit || self.rates.new_streams.needs_own_push(self.tenant, labels, now)
     }
 
     /// Orders the streams of a push so that the invariant holds, and divides the push if no order achieves that.
@@ -242,10 +242,8 @@ impl Round<'_> {
         let stream = self.stream(labels);
         stream.load = stream.load.after(now.duration_since(stream.loaded_at).as_secs_f32(), bytes as f32);
         stream.loaded_at = now;
-        if !stream.load.is_within(Load::QUIET) {
-            stream.busy_since.get_or_insert(now);
-        }
-        LoadedPart { part, load: stream.load, is_new: stream.busy_since == Some(now) }
+        let load = stream.load;
+        LoadedPart { part, load, is_new: self.rates.new_streams.is_new(self.tenant, labels, now) }
     }
 
     /// Returns the streams of a push whose entries Loki may drop without reporting it.
@@ -260,7 +258,7 @@ impl Round<'_> {
             if !knows_limit && !stream.load.is_within(Load::QUIET) {
                 unconfirmed.by_rate.push(source_of(labels));
             }
-            if stream.busy_since == Some(now) {
+            if self.rates.new_streams.is_new(self.tenant, labels, now) {
                 unconfirmed.by_count.push(source_of(labels));
             }
         }
@@ -283,6 +281,9 @@ mod tests {
         let mut rates = StreamRates::default();
         let start = Instant::now();
         rates.set_limit("limited", Some(10 << 10));
+        for (tenant, labels) in [("", "busy"), ("", "old"), ("limited", "busy")] {
+            rates.new_streams.note_accepted(source_of(tenant), &[labels.to_owned()], start);
+        }
         let mut is_alone = |tenant, second, labels, amount| {
             rates.round(tenant, start + Duration::from_secs(second), NOW_NS).is_alone(labels, amount)
         };
@@ -295,19 +296,25 @@ mod tests {
 
     #[test]
     fn with_other_senders_a_stream_near_the_default_limit_is_alone() {
-        let is_alone =
-            |senders| StreamRates::new(senders).round("", Instant::now(), NOW_NS).is_alone("", amount(300 << 10, 1));
+        let is_alone = |senders| {
+            let mut rates = StreamRates::new(senders);
+            rates.new_streams.note_accepted(source_of(""), &[String::new()], Instant::now());
+            rates.round("", Instant::now(), NOW_NS).is_alone("", amount(300 << 10, 1))
+        };
         assert_eq!([1, 2, 8].map(is_alone), [false, false, true]);
     }
 
     #[test]
-    fn a_stream_that_is_busy_for_the_first_time_comes_last() {
+    fn a_new_stream_comes_last() {
         let mut rates = StreamRates::default();
         let start = Instant::now();
         rates.round("", start, NOW_NS).arrange_by(vec![("known", 500_000)], |part| *part);
-        let parts = vec![("new", 50_000), ("known", 400_000), ("quiet", 10)];
+        for labels in ["known", "quiet"] {
+            rates.new_streams.note_accepted(source_of(""), &[labels.to_owned()], start);
+        }
+        let parts = vec![("new", 5), ("known", 400_000), ("quiet", 10)];
         let pushes = rates.round("", start + Duration::from_secs(60), NOW_NS).arrange_by(parts, |part| *part);
-        assert_eq!(pushes, [[("quiet", 10), ("known", 400_000), ("new", 50_000)]]);
+        assert_eq!(pushes, [[("quiet", 10), ("known", 400_000), ("new", 5)]]);
     }
 
     /// Plans a push of about 1 MiB `per_second` times per second, from streams with these weights.
@@ -316,6 +323,9 @@ mod tests {
         let mut random = fastrand::Rng::with_seed(seed);
         let start = Instant::now();
         let labels: Vec<String> = (0..weights.len()).map(|stream| stream.to_string()).collect();
+        for one in labels.chunks(1) {
+            rates.new_streams.note_accepted(source_of(""), one, start);
+        }
         let bytes_per_weight = f64::from(1 << 20) / weights.iter().sum::<f64>();
         let mut second = 0.0;
         for _ in 0..200 {

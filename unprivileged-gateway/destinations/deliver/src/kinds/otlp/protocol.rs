@@ -18,6 +18,9 @@ use tonic_types::pb::{RetryInfo, Status as RpcStatus};
 /// The maximum size of a request that combines several frames. gRPC receivers refuse more than 4 MiB by default.
 pub(crate) const REQUEST_BYTES: usize = 3 << 20;
 
+/// Loki, Mimir and Prometheus have OTLP endpoints too.
+const BACKENDS: &[Backend] = &[Backend::Tempo, Backend::LokiOtlp, Backend::Loki, Backend::Mimir, Backend::Prometheus];
+
 pub(crate) struct OtlpHttp {
     pub(crate) signal: Signal,
     pub(crate) compression: Compression,
@@ -43,9 +46,8 @@ impl HttpProtocol for OtlpHttp {
         }
     }
 
-    /// Loki, Mimir and Prometheus have OTLP endpoints too.
     fn backends(&self) -> &'static [Backend] {
-        &[Backend::Tempo, Backend::LokiOtlp, Backend::Loki, Backend::Mimir, Backend::Prometheus]
+        BACKENDS
     }
 
     fn error_message(&self, body: &[u8]) -> Option<String> {
@@ -131,8 +133,7 @@ fn partial_success_in_json(body: &[u8]) -> Option<PartialSuccess> {
 pub(crate) fn read_partial_success(response: &mut Response, body: &[u8]) -> bool {
     let partial = ExportResponse::decode(body).ok().and_then(|body| body.partial_success);
     let Some(partial) = partial.or_else(|| partial_success_in_json(body)) else { return false };
-    response.rejected = partial.rejected.max(0) as u64;
-    response.message = partial.error_message;
+    response.note_partial_success(partial.rejected.max(0) as u64, partial.error_message, BACKENDS);
     true
 }
 

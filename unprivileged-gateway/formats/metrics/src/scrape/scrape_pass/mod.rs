@@ -375,7 +375,7 @@ impl<'a> ScrapePass<'a> {
 
     /// Whether the sample is newer than the last one of its series, and not too far in the future.
     fn check_time(&mut self, slot: usize, sample_ms: i64) -> bool {
-        if sample_ms > self.time.at_ms.saturating_add(AHEAD_MAX_MS) {
+        if sample_ms > self.time.at_ms.saturating_add(AHEAD_MAX_MS) && !self.options.is_clock_doubted {
             self.counts.too_far_ahead += 1;
             return false;
         }

@@ -164,7 +164,7 @@ fn target_info_arrives_with_a_long_value_cut_and_with_too_many_attributes() {
         rows(&mut Translator::default(), 5, vec![resource]).remove(0).labels
     };
     let value = &info(&[("process.command", &long)])["process_command"];
-    assert!(long.starts_with(value) && value.len() == 16_368, "{} bytes", value.len());
+    assert!(long.starts_with(value) && value.len() == 2_048, "{} bytes", value.len());
     let labels = info(&names.iter().map(|name| (name.as_str(), "v")).collect::<Vec<_>>());
     assert_eq!((&*labels["__name__"], &*labels["job"], labels.len()), ("target_info", "shop", 126));
 }

@@ -159,6 +159,40 @@ fn a_first_start_reads_the_newest_entries_of_the_running_boot_and_no_later_start
 }
 
 #[test]
+fn a_first_start_reads_the_last_seven_hours_of_all_boots() {
+    let Some(machine) = Machine::new() else { return };
+    let hours_ago = |hours: u64| telemetry::now_ns() / 1_000_000_000 - hours * 3_600;
+    machine.write("oldest", &Boot::other(1, hours_ago(8)), 0..10);
+    machine.write("earlier", &Boot::other(2, hours_ago(6)), 10..20);
+    machine.write("system", &Boot::own(hours_ago(1)), 20..3_020);
+    machine.read_until("", 3_019);
+    assert_eq!(machine.numbers(), Vec::from_iter(10..3_020));
+}
+
+#[test]
+fn the_namespaces_of_a_journal_are_read_once_across_restarts() {
+    let Some(machine) = Machine::new() else { return };
+    let [main, shop] = ["", ".shop"].map(|namespace| format!("{:032x}{namespace}", 7));
+    for directory in [&main, &shop] {
+        std::fs::create_dir(machine.node.dir.path().join("j").join(directory)).unwrap();
+    }
+
+    let boot = Boot::own(NOW_S);
+    for first in [0, 20] {
+        machine.write(&format!("{main}/system"), &boot, first..first + 10);
+        machine.write(&format!("{shop}/system"), &boot, first + 10..first + 20);
+        let (stop, thread) = machine.node.start();
+        machine.wait_for(first + 9);
+        machine.wait_for(first + 19);
+        drop(stop);
+        thread.join().unwrap();
+    }
+    let mut numbers = machine.numbers();
+    numbers.sort_unstable();
+    assert_eq!(numbers, Vec::from_iter(0..40));
+}
+
+#[test]
 fn the_single_cursor_of_an_earlier_release_is_continued() {
     let Some(machine) = Machine::new() else { return };
     let cursors_boot = Boot::other(2, NOW_S);

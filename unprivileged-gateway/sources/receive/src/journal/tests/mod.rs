@@ -124,11 +124,17 @@ impl Node {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let entered = runtime.enter();
         let settings = JournalSettings::of(&config).expect("the journal is configured");
-        let task = settings.prepare(&self.storage.intake, &stopped).expect("the settings are valid").tasks.pop();
-        let Some(Task::Blocking { work, .. }) = task else { panic!("the reader should have a thread") };
+        let tasks = settings.prepare(&self.storage.intake, &stopped).expect("the settings are valid").tasks;
+        let start = |task| {
+            let Task::Blocking { work, .. } = task else { panic!("each reader should have a thread") };
+            std::thread::spawn(work)
+        };
+        let readers: Vec<_> = tasks.into_iter().map(start).collect();
         drop(entered);
         let thread = std::thread::spawn(move || {
-            work();
+            for reader in readers {
+                reader.join().unwrap();
+            }
             drop(runtime);
         });
         (stop, thread)

@@ -5,6 +5,7 @@
 //! The request itself is not changed. The result is a table of numbered attribute sets, which says for each resource in
 //! turn which set it gets. The number 0 stands for no attributes.
 
+use super::disputed::{self, disputed_attribute};
 use super::identity::Identity;
 use super::names::{self, AttributeSet, Wanted};
 use super::sender::PodFinder;
@@ -74,6 +75,7 @@ pub struct RequestMetadata {
     pub resources: ResourceAttributes,
     pub promoted: Vec<String>,
     pub missing: Option<MissingMetadata>,
+    pub disputed: Option<String>,
 }
 
 /// Returns the pod metadata of a request that passed [`model::otlp::check`].
@@ -92,6 +94,8 @@ pub fn metadata(finder: &mut PodFinder<'_>, signal: Signal, request: &[u8]) -> R
     let is_read_by_rule = pods.is_read(target);
     let mut lacks_pod = false;
     let mut lacks_objects = false;
+    let sending_pod = if is_read_by_rule { finder.sending_pod() } else { None };
+    let mut disputed = None;
 
     let mut sets = Sets::default();
     let mut fields = Fields(request);
@@ -104,6 +108,11 @@ pub fn metadata(finder: &mut PodFinder<'_>, signal: Signal, request: &[u8]) -> R
             // While the watch works, a sender that names no pod and has the address of none is known to be no pod.
             lacks_pod |= pod.is_none() && (identity.names_a_pod() || !pods.is_watched());
             lacks_objects |= pod.as_ref().is_some_and(|pod| pods.lacks_objects(target, Some(pod)));
+        }
+        if let Some(sender) = &sending_pod
+            && let Some(name) = disputed_attribute(content, sender, pod.as_deref(), chosen)
+        {
+            disputed::add(&mut disputed, &name);
         }
 
         let Some(pod) = pod else {
@@ -122,6 +131,7 @@ pub fn metadata(finder: &mut PodFinder<'_>, signal: Signal, request: &[u8]) -> R
         // Trace backends have no labels to promote attributes to.
         promoted: if signal == Signal::Traces { Vec::new() } else { chosen_names() },
         missing: (lacks_pod || lacks_objects).then(|| MissingMetadata { names: chosen_names(), lacks_objects }),
+        disputed,
     }
 }
 

@@ -215,6 +215,38 @@ fn chosen_values_are_added_unless_the_resource_has_the_attribute() {
 }
 
 #[test]
+fn what_a_pod_states_against_kubernetes_is_disputed_unless_it_forwards() {
+    let pods = cluster();
+    let mut other = sample("c", "10.0.0.3");
+    other.meta.key.namespace = "bank".into();
+    pods.put(Arc::new(other));
+    pods.chosen().set_rules(&Arc::from([sample_rule("team", &["pod.label.app_kubernetes_io_name"])]));
+    pods.require(pods::PodNeeds { targets: vec![MetadataTarget::OtlpLogs], limit: Duration::from_secs(1) });
+    let disputed = |sender, resources: &[&[(&str, &str)]]| {
+        let bytes = request(resources);
+        PodFinder::run(&pods, sender, None, true, &|finder| metadata(finder, Signal::Logs, &bytes).disputed).0
+    };
+
+    let all = Some("k8s.namespace.name");
+    let table: [(&[(&str, &str)], _); 7] = [
+        (&[], None),
+        (&[("k8s.namespace.name", "shop"), ("team", "cart")], None),
+        (&[("k8s.pod.uid", "b"), ("team", "any")], None),
+        (&[("team", "cash")], Some("team")),
+        (&[("k8s.namespace.name", "bank")], all),
+        (&[("namespace", "bank")], all),
+        (&[("k8s.pod.uid", "c")], all),
+    ];
+    for (resource, expected) in table {
+        assert_eq!(disputed(direct(PEER), &[resource]).as_deref(), expected, "{resource:?}");
+        assert_eq!(disputed(Sender { via: Via::Collector, ..direct(PEER) }, &[resource]), None);
+        assert_eq!(disputed(direct("192.168.0.7"), &[resource]), None);
+    }
+    // The second resource makes the sender count as a forwarder, but only for finding pods.
+    assert_eq!(disputed(direct(PEER), &[&[], &[("k8s.pod.uid", "c")]]).as_deref(), all);
+}
+
+#[test]
 fn addresses_of_nodes_and_hops_identify_no_pod() {
     let pods = cluster();
     pods.put(Arc::new(Pod { host_network: true, ..sample("agent", "192.168.0.1") }));
