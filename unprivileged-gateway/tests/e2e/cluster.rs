@@ -367,8 +367,8 @@ async fn partition_heal_each_side_works_alone_and_both_sides_merge_again() {
     let key = stored.path().join("key");
     let file = stored.path().join("targets.json");
     std::fs::write(&key, "a key that all six of them know").expect("write the file");
-    // Nothing listens on these ports, because only ownership is tested.
-    let list: Vec<String> = (1..=TARGETS).map(|port| format!("\"127.0.0.1:{port}\"")).collect();
+    // The namespaces have no route to this address, because only ownership is tested.
+    let list: Vec<String> = (1..=TARGETS).map(|port| format!("\"192.0.2.1:{port}\"")).collect();
     std::fs::write(&file, format!("[ {{ \"targets\": [ {} ] }} ]", list.join(", "))).expect("write the file");
     let address_of =
         |net: u8, n: usize, port: u16| SocketAddr::new(IpAddr::from([10, net, network.subnet, n as u8 + 1]), port);

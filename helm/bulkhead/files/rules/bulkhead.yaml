@@ -307,7 +307,7 @@ groups:
           or bulkhead_problems{kind=~"probe_stalled|source_inactive|journal_unreadable|container_unread"} > 0
           or bulkhead_problems{kind=~"pattern_unmatched|file_skipped|file_damaged|annotation_ignored"} > 0
           or bulkhead_problems{kind=~"kubernetes_failing|job_unusable|job_without_targets"} > 0
-          or bulkhead_problems{kind=~"target_down|metrics_incomplete"} > 0
+          or bulkhead_problems{kind=~"target_down|metrics_incomplete|stream_limit|destination_warns"} > 0
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -142,6 +142,7 @@ async fn busy_streams_that_share_a_push_lose_nothing_at_their_limit() {
     let per_stream_rate_limit_burst = 100 << 10;
     let limits = Loki { per_stream_rate_limit, per_stream_rate_limit_burst, shard_streams: false, ..unlimited() };
     let (setup, gateway, sink) = scenario(limits).await;
+    begin_streams(&setup, &gateway, "logs", &["busy-0", "busy-1", "busy-2", "busy-3"]);
     let streams = (0..4).map(|n| request(&format!("busy-{n}"), &lines(BAD + n, 1_000, 200)));
     accepted(&setup, "logs", &streams.collect::<Vec<_>>().concat());
     idle(&gateway, "loki", "logs");
@@ -170,7 +171,9 @@ async fn a_backlog_is_sent_in_full_pushes_whatever_the_number_of_streams() {
         let counts = &sink.report(false).listeners["loki"];
         let pushes = counts.requests - counts.faulted.values().sum::<u64>();
         let mebibytes = counts.decoded_bytes / MIB;
-        assert!(pushes * 5 <= mebibytes * 6, "{pushes} pushes for {mebibytes} MiB of {streams} streams");
+        // A stream has pushes of its own until Loki has accepted one, within a budget.
+        let of_new_streams = (3 * streams).min(1_100);
+        assert!(pushes <= mebibytes * 6 / 5 + of_new_streams, "{pushes} pushes for {mebibytes} MiB of {streams} streams");
     }
 }
 

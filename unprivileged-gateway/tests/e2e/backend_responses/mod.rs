@@ -135,6 +135,14 @@ fn meanwhile_lines<T>(what: &str, setup: &Setup, sink: &Sink, found: impl FnMut(
     meanwhile(what, setup, sink, "logs", RecordKind::Loki, |seq| line(STEADY, seq, 0, &[]), found)
 }
 
+/// Delivers a line of each service to a Loki destination, because only streams that are not new share a push.
+fn begin_streams(setup: &Setup, gateway: &Gateway, name: &str, services: &[&str]) {
+    for (seq, service) in (0..).zip(services) {
+        accepted(setup, "logs", &request(service, &[line(0xf157, seq, 0, &[])]));
+    }
+    idle(gateway, "loki", name);
+}
+
 /// Waits until a destination is idle and has no backlog, and checks that its ledger adds up.
 fn idle(gateway: &Gateway, kind: &str, name: &str) {
     let row = eventually("the backlog is empty", SETTLED, || {

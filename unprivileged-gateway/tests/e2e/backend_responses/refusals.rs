@@ -160,9 +160,10 @@ async fn a_program_whose_lines_all_fail_is_named_and_delays_no_other() {
 async fn a_refused_record_is_quarantined_although_nothing_is_sent_after_it() {
     let _guard = shared().await;
     let sink = sink().await;
-    sink.fault(Fault { stream: Some("service_name=\"cart\"".into()), ..status(403, "blocked by a filter") });
     let setup = Setup::default().loki("l", sink.loki, "");
     let gateway = setup.start();
+    begin_streams(&setup, &gateway, "l", &["cart", "shop"]);
+    sink.fault(Fault { stream: Some("service_name=\"cart\"".into()), ..status(403, "blocked by a filter") });
     accepted(&setup, "logs", &[request("cart", &lines(BAD, 1, 0)), request("shop", &lines(GOOD, 4, 0))].concat());
     idle(&gateway, "loki", "l");
     assert_eq!(assert_alone(&quarantine(&setup), &["blocked by a filter"]), 1);

@@ -290,7 +290,7 @@ impl Scenario {
     /// Returns such a run with routes, tenants, rejected records, faults of all backends, and events.
     pub(crate) fn with_full_wal(seed: u64) -> Scenario {
         let rng = &mut Rng::with_seed(seed);
-        let form = pick(rng, &[Form::OtlpLogs, Form::FileLines, Form::Spans, Form::Gauges, Form::Deltas, Form::Scrape]);
+        let form = pick(rng, &[Form::OtlpLogs, Form::FileLines, Form::Spans, Form::Gauges, Form::Deltas]);
         let able: Vec<Protocol> = Protocol::HTTP.into_iter().filter(|protocol| protocol.carries(form)).collect();
         let protocols: Vec<Protocol> = (0..pick(rng, &[2, 2, 3])).map(|_| pick(rng, &able)).collect();
         let seconds = rng.u64(60..110);

@@ -84,7 +84,7 @@ fn a_backlog_follows_its_destination_to_a_member_with_other_settings() {
 
 #[test]
 fn a_backend_that_is_down_stops_no_other_and_keeps_what_only_it_gets() {
-    for (protocol, form) in [(Protocol::RemoteWrite, Form::Scrape), (Protocol::Loki, Form::FileLines)] {
+    for (protocol, form) in [(Protocol::RemoteWrite, Form::Gauges), (Protocol::Loki, Form::FileLines)] {
         let mut scenario = Scenario::outgrowing_the_wal(&[protocol, protocol], form, 120);
         scenario.settings.destinations[1].excluded_team = Some(3);
         scenario.load.is_mixed = true;

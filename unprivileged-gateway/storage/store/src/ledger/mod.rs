@@ -6,6 +6,7 @@
 
 mod announce;
 mod credit;
+mod given_up;
 mod log_schedule;
 mod reading;
 mod step;
@@ -119,8 +120,8 @@ pub struct Ledger {
     set_aside: AtomicBool,
     /// For each [`DropRule`], records below this number are dropped instead of sent.
     floors: [AtomicU64; DropRule::ALL.len()],
-    /// The records below the floor of [`DropRule::WalFull`] that have been copied, and so do not count as dropped.
-    copied: AtomicU64,
+    /// The records below the floor of [`DropRule::WalFull`].
+    given_up: Mutex<given_up::GivenUp>,
     /// The time of [`Health::failing_since_ms`] on a clock that does not step.
     failing_since: Mutex<Option<Instant>>,
     /// Records beyond the cursor that are already counted.
@@ -165,7 +166,7 @@ impl Ledger {
             announced: Mutex::default(),
             set_aside: AtomicBool::default(),
             floors: Default::default(),
-            copied: AtomicU64::default(),
+            given_up: Mutex::default(),
             failing_since: Mutex::default(),
             ahead: ahead.into(),
             unfinished_seq: AtomicU64::default(),
@@ -408,9 +409,10 @@ impl Ledger {
         self.floors[rule as usize].fetch_max(seq, Ordering::Relaxed);
     }
 
-    /// Notes that some of the records that the next floor of [`DropRule::WalFull`] passes have been copied.
-    pub(crate) fn note_copied(&self, records: u64) {
-        self.copied.fetch_add(records, Ordering::Relaxed);
+    /// Raises the floor of [`DropRule::WalFull`]. Of the records that it passes, `copied` do not count as dropped.
+    pub(crate) fn give_up_below(&self, seq: u64, lost: u64, copied: u64) {
+        self.given_up.lock().add(seq, lost, copied);
+        self.drop_below(seq, DropRule::WalFull);
     }
 
     /// Returns for how long all requests have failed. It is zero if only some fail, and `None` if none does.

@@ -113,7 +113,7 @@ impl Ledger {
         let quarantined: Vec<(&str, RecordsAndBytes)> =
             counts.quarantined.iter().map(|(reason, loss)| (*reason, *loss)).collect();
         let mut dropped: Vec<(&str, u64)> = counts.dropped.iter().map(|(rule, records)| (*rule, *records)).collect();
-        let copied = self.remove_copied(&mut dropped);
+        let copied = self.remove_copied(&mut dropped, step.seq);
         let finished = FinishedRecords {
             sent: first_time.sent,
             sent_bytes: counts.bytes,
@@ -139,10 +139,10 @@ impl Ledger {
     }
 
     /// Takes the records that are sent later as copies out of the dropped ones, and returns their number.
-    fn remove_copied(&self, dropped: &mut Vec<(&str, u64)>) -> u64 {
-        let Some((_, records)) = dropped.iter_mut().find(|(rule, _)| *rule == WAL_FULL) else { return 0 };
-        let copied = self.copied.load(Relaxed).min(*records);
-        self.copied.fetch_sub(copied, Relaxed);
+    fn remove_copied(&self, dropped: &mut Vec<(&str, u64)>, cursor: u64) -> u64 {
+        let mut none = 0;
+        let records = dropped.iter_mut().find(|(rule, _)| *rule == WAL_FULL).map_or(&mut none, |(_, records)| records);
+        let copied = self.given_up.lock().take_copied(*records, cursor);
         *records -= copied;
         dropped.retain(|(_, records)| *records > 0);
         copied

@@ -23,7 +23,7 @@ const CROWDED_TO: f64 = 0.65;
 /// The pause after a pass through all items that has not freed enough.
 const PAUSE: Duration = Duration::from_secs(60);
 
-/// Returns the size to which the quarantine must shrink, if any.
+/// Returns the size to which the items of the quarantine must shrink, if any.
 fn size_needed(space: &Space) -> Option<u64> {
     let used = |log: &str| space.pressure(log).fraction * space.capacity(log) as f64;
     let mut size = f64::INFINITY;
@@ -32,7 +32,9 @@ fn size_needed(space: &Space) -> Option<u64> {
     }
     for log in Signal::ALL.map(Signal::name).into_iter().filter(|log| space.is_filled_to(log, CROWDED_FROM)) {
         let missing = used(log) / CROWDED_TO - space.capacity(log) as f64;
-        size = size.min((used(QUARANTINE) - missing).max(space.guarantee(QUARANTINE) as f64));
+        // Up to two segments stay on the disk after their items have been dropped.
+        let lingering = 2.0 * space.segment_bytes(QUARANTINE) as f64;
+        size = size.min((used(QUARANTINE) - missing - lingering).max(space.guarantee(QUARANTINE) as f64));
     }
     size.is_finite().then_some(size as u64)
 }

@@ -13,11 +13,11 @@ mod unconfirmed;
 
 use crate::needed::{Backlog, sync_copies};
 use crate::release::search::{Extract, append_copy};
-use crate::{DropRule, PUSH_REFUSED_FROM, Role, SignalLog, Store, frame_codec};
+use crate::{PUSH_REFUSED_FROM, Role, SignalLog, Store, frame_codec};
 use config::{Config, DestinationKind, DestinationRef, OnWalFull};
 use std::error::Error;
 use std::time::{Duration, Instant};
-use unconfirmed::Examination;
+use unconfirmed::{Examination, records_in};
 use wal::{Appended, DestinationId, Frame};
 
 /// The fill level from which records are given up. It is lower in a WAL so small that two segments fill the rest.
@@ -180,7 +180,9 @@ impl Failing<'_> {
                 }
             }
             copied_bytes += frame.unconfirmed_bytes();
-            group.records += frame.unconfirmed.iter().map(|part| u64::from(part.items)).sum::<u64>();
+            let copied_records = records_in(&frame.unconfirmed);
+            group.copied_records += copied_records;
+            group.lost_records += frame.needed_records.saturating_sub(copied_records);
             group.end = frame.seq + 1;
             if !group.seqs.is_empty() && self.backlog.shard.log.pending().bytes >= SYNC_BYTES {
                 self.finish(std::mem::take(&mut group))?;
@@ -205,8 +207,7 @@ impl Failing<'_> {
         if !sync_copies(shard, &group.seqs)? {
             return Err("the copies of unconfirmed records are not synced".into());
         }
-        ledger.note_copied(group.records);
-        ledger.drop_below(group.end, DropRule::WalFull);
+        ledger.give_up_below(group.end, group.lost_records, group.copied_records);
         Ok(())
     }
 }
@@ -215,6 +216,7 @@ impl Failing<'_> {
 #[derive(Default)]
 struct CopiedGroup {
     seqs: Vec<u64>,
-    records: u64,
+    copied_records: u64,
+    lost_records: u64,
     end: u64,
 }

@@ -48,11 +48,17 @@ fn keep(router: &Router, frames: &[Frame], lines: &mut LineAssembler, stays: &dy
     kept
 }
 
+pub(super) fn records_in(parts: &[Frame]) -> u64 {
+    parts.iter().map(|part| u64::from(part.items)).sum()
+}
+
 /// A frame of the backlog.
 pub(super) struct Examined {
     pub(super) seq: u64,
     pub(super) stored_bytes: u64,
-    /// Its unconfirmed records, as frames with whole lines.
+    /// The number of its records that the destination still needs.
+    pub(super) needed_records: u64,
+    /// The unconfirmed ones among them, as frames with whole lines.
     pub(super) unconfirmed: Vec<Frame>,
 }
 
@@ -132,9 +138,11 @@ impl Examination {
         loop {
             if let Some(frame) = self.frames.pop_front() {
                 let (seq, stored_bytes) = (frame.seq, frame.payload.len() as u64);
-                let unconfirmed = self.unconfirmed_parts(frame);
+                let needed = self.needed_parts(frame);
                 if seq >= self.start {
-                    return Ok(Some(Examined { seq, stored_bytes, unconfirmed }));
+                    let needed_records = records_in(&needed);
+                    let unconfirmed = self.unconfirmed_parts(seq, needed);
+                    return Ok(Some(Examined { seq, stored_bytes, needed_records, unconfirmed }));
                 }
                 continue;
             }
@@ -147,25 +155,23 @@ impl Examination {
         }
     }
 
-    fn unconfirmed_parts(&mut self, mut frame: Frame) -> Vec<Frame> {
+    fn needed_parts(&mut self, mut frame: Frame) -> Vec<Frame> {
         if exclusion(&self.recipient, &mut frame).is_some() {
             return Vec::new();
         }
         let seq = frame.seq;
-        let confirmed = self.confirmed.iter().filter(|(frames, _)| frames.contains(seq));
-        let is_whole_confirmed = confirmed.clone().any(|(_, router)| router.is_none());
-
-        // Even a confirmed frame is routed, because a line that begins in it may end in an unconfirmed one.
-        let is_needed = |target: &Target| !is_whole_confirmed && *target != Target::Unwanted;
-        let mut parts = keep(&self.wanted, &[frame], &mut self.lines, &is_needed);
-
-        let no_lines = &mut self.lines.new_empty();
-        for router in confirmed.filter_map(|(_, router)| router.as_ref()) {
-            parts = keep(router, &parts, no_lines, &|target| *target == Target::Unwanted);
-        }
+        let mut parts = keep(&self.wanted, &[frame], &mut self.lines, &|target| *target != Target::Unwanted);
         for (run, router) in &self.delivered {
             let is_unfinished = |target: &Target| !matches!(target, Target::Tenant(name) if run.is_finished(name, seq));
-            parts = keep(router, &parts, no_lines, &is_unfinished);
+            parts = keep(router, &parts, &mut self.lines.new_empty(), &is_unfinished);
+        }
+        parts
+    }
+
+    fn unconfirmed_parts(&self, seq: u64, mut parts: Vec<Frame>) -> Vec<Frame> {
+        for (_, router) in self.confirmed.iter().filter(|(frames, _)| frames.contains(seq)) {
+            let Some(router) = router else { return Vec::new() };
+            parts = keep(router, &parts, &mut self.lines.new_empty(), &|target| *target == Target::Unwanted);
         }
         parts
     }
