@@ -130,4 +130,6 @@
 - says: "would write their sums of OTLP deltas to the same series"
   values: { send: { remote_write: { a: { url: "http://mimir/api/v1/push" } } } }
 - says: "would each sample a part of a trace"
-  values: { send: { otlp: { a: { endpoint: "http://tempo:4317", tail_sampling: {} } } } }
+  values:
+    send:
+      otlp: { a: { endpoint: "http://tempo:4317", tail_sampling: { policies: [ { name: all, type: always_sample } ] } } }

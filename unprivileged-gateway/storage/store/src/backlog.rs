@@ -170,8 +170,10 @@ impl Backlog {
     /// Notes the frames that the backend has confirmed, which other destinations may then give up.
     pub fn note_confirmed(&self, step: &CursorStep) {
         let Some(scope) = &self.settings.scope else { return };
+        // The records below the floor may only have been moved to the end of the WAL.
+        let floor = self.ledger.floor();
         for (seqs, coverage) in &step.confirmed {
-            self.confirmed.add(scope, seqs.clone(), *coverage);
+            self.confirmed.add(scope, seqs.start.max(floor)..seqs.end, *coverage);
         }
     }
 

@@ -100,6 +100,7 @@ impl Store {
         self.unset_clock().check(|| Facts {
             is_synchronised: telemetry::kernel_clock::read().map(|clock| clock.is_kept()),
             uptime: telemetry::clock::uptime(),
+            was_suspended: telemetry::clock::monotonic_uptime().is_none(),
             lacks_space: is_short(Signal::Logs) || is_short(Signal::Metrics),
         });
         self.save_clock();

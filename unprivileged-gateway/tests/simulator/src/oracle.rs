@@ -432,7 +432,8 @@ impl Oracle {
             let any = |has: fn(&Destination) -> bool| self.backends[backend].versions.iter().any(|(it, _)| has(it));
             // Only a rule that the destination has excuses a missing record.
             let is_loss = |rule: &&String| match rule.as_str() {
-                "not_newer" => self.has_late_deltas,
+                // The deltas in a copy are in the sum, but get no sample of their own.
+                "not_newer" => self.has_late_deltas || self.backends[backend].given_up > 0,
                 "max_age" => any(|it| it.max_age_s.is_some()),
                 "quarantine_full" => any(|it| it.drops_when_quarantine_is_full),
                 "not_configured" | "intake_off" => any(|it| !it.is_configured),

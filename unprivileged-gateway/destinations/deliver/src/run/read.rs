@@ -476,7 +476,8 @@ impl DestinationLoop {
     /// Lets the encoders of quiet tenants write their checkpoints before the cursor can leave a segment.
     pub(super) fn pass_segment(&mut self) {
         if !self.slicer.is_stateful {
-            return;
+            // The loop before a reload may have had state.
+            return self.setup.ledger.note_state_saved(u64::MAX);
         }
         let position = self.main.position.seq;
         let segment = self.setup.log.segment_of(position);

@@ -84,7 +84,9 @@ impl Walk<'_, '_> {
         }
         common.at_ms = time.unwrap_or(self.received_ms);
         // Deltas without a time cannot be deduplicated, because two equal deltas have the same bytes.
-        if family.delta && time.is_some() && self.is_retry() {
+        // A copy that was made for a full WAL has deltas that were added when its original was dropped.
+        let is_copy = self.request.1.released.is_some();
+        if family.delta && (is_copy || time.is_some() && self.is_retry()) {
             self.writer.counts.repeated += 1;
             return Ok(None);
         }

@@ -115,7 +115,8 @@ impl RefusedSenders {
     pub(super) fn note_merged_tenants(&self, listener: &str, tenants: [&HeaderValue; 2]) {
         let [first, second] = tenants.map(|tenant| quoted(tenant.as_bytes()));
         let text = format!("its senders name different tenants, such as {first} and {second}, which are ignored");
-        let remedy = "To keep them apart, give the destinations `tenant: { from: [ sender_tenant ], default: NAME }`.";
+        let remedy = "To keep them apart, give it `tenant_header: X-Scope-OrgID`, and the destinations \
+            `tenant: { from: [ sender_tenant ], default: NAME }`.";
         let finding = Finding::new(Kind::TenantsMerged, format!("the listener {listener}"), text, remedy);
         self.problems.note(finding.caused_by(listener), EVENT_LIFETIME);
     }

@@ -2,7 +2,7 @@
 //!
 //! Limitation: a sender that passes on the records of others is believed, and a pod can pose as one.
 
-use super::identity::text_attributes;
+use super::identity::{attributes, text_of};
 use model::pod_metadata::NAMESPACE_ATTRIBUTE;
 use pods::chosen::Selection;
 use pods::object::Pod;
@@ -21,8 +21,12 @@ pub(super) fn disputed_attribute(
         add(&mut disputed, NAMESPACE_ATTRIBUTE);
     }
 
-    for (name, stated) in text_attributes(content) {
-        if (name == NAMESPACE_ATTRIBUTE.as_bytes() || name == b"namespace") && stated != namespace.as_bytes() {
+    for (name, value) in attributes(content) {
+        // A value of another type can name a tenant too.
+        let differs_from = |known: &str| text_of(value).is_none_or(|text| !text.is_empty() && text != known.as_bytes());
+        // The short name counts only for a resource that gets no namespace from its pod.
+        let is_namespace = name == NAMESPACE_ATTRIBUTE.as_bytes() || (name == b"namespace" && named.is_none());
+        if is_namespace && differs_from(namespace) {
             add(&mut disputed, NAMESPACE_ATTRIBUTE);
         }
         let Some(chosen) = chosen.filter(|chosen| chosen.rules().any(|rule| rule.name.as_bytes() == name)) else {
@@ -30,7 +34,7 @@ pub(super) fn disputed_attribute(
         };
         // A value for which Kubernetes has none is the sender's to choose.
         for (known_name, known) in chosen.attributes(named.unwrap_or(sender)) {
-            if known_name.as_bytes() == name && known.as_bytes() != stated {
+            if known_name.as_bytes() == name && differs_from(&known) {
                 add(&mut disputed, known_name);
             }
         }

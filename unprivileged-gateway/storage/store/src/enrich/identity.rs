@@ -7,7 +7,7 @@ use pods::object::Pod;
 use std::net::IpAddr;
 
 /// Returns the name and the encoded value of each attribute of the resource of a `Resource{Logs,Spans,Metrics}`.
-fn attributes(content: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+pub(super) fn attributes(content: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     let resources = children(content, resource_group::RESOURCE);
     resources.flat_map(|bytes| children(bytes, resource::ATTRIBUTES)).map(name_and_value)
 }
@@ -25,14 +25,9 @@ fn name_and_value(pair: &[u8]) -> (&[u8], &[u8]) {
     (name, any)
 }
 
-fn text_of(any: &[u8]) -> Option<&[u8]> {
+pub(super) fn text_of(any: &[u8]) -> Option<&[u8]> {
     let Ok((any_value::STRING_VALUE, Value::Bytes(text))) = Fields(any).last()? else { return None };
     Some(text)
-}
-
-/// Returns the attributes of a resource whose values are text that is not empty.
-pub(super) fn text_attributes(content: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
-    attributes(content).filter_map(|(name, any)| Some((name, text_of(any).filter(|text| !text.is_empty())?)))
 }
 
 /// The attributes of a resource that identify its origin. A missing one is empty.

@@ -9,7 +9,7 @@
 //! Invariants: frames are marked whenever the clock is not set. Without `node.wait_for_clock`, they wait only for a
 //! clock that is behind. No frame is opened for its mark until a clock has stepped or frames wait.
 //!
-//! Limitation: a suspended machine's monotonic clock stands still, so its journal is not corrected.
+//! Limitation: the monotonic clock stands still in a suspension, so no step after one is corrected.
 
 mod correct;
 
@@ -76,6 +76,8 @@ pub(crate) struct Facts {
     pub(crate) uptime: Duration,
     /// Waiting would make the WAL refuse records.
     pub(crate) lacks_space: bool,
+    /// Whether the machine has been suspended since its boot. Its clock then counts as set.
+    pub(crate) was_suspended: bool,
 }
 
 #[derive(Default)]
@@ -169,14 +171,15 @@ impl UnsetClock {
         }
 
         // A daemon steps the clock before it calls it synchronised, so the offset is read afterwards.
-        let Facts { is_synchronised, uptime, lacks_space } = read_facts();
+        let Facts { is_synchronised, uptime, was_suspended, lacks_space } = read_facts();
         let (offset, now) = (clock.offset_ns(), clock.now_ns());
-        if std::mem::replace(&mut boot.offset, offset).abs_diff(offset) >= STEP_NS_MIN {
+        // A suspension looks like a step, although the earlier times were right.
+        if !was_suspended && std::mem::replace(&mut boot.offset, offset).abs_diff(offset) >= STEP_NS_MIN {
             boot.stepped_at = Some(now);
             self.note_step(boot);
         }
         let has_stepped = boot.stepped_at.is_some_and(|at| now >= at + SET_AFTER_STEP.as_nanos() as u64);
-        if has_stepped || matches!(is_synchronised, Ok(true)) {
+        if has_stepped || was_suspended || matches!(is_synchronised, Ok(true)) {
             boot.set_at = Some(now);
             state.problem = None;
             self.is_waiting.store(false, Relaxed);

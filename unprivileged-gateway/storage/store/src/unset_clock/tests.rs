@@ -35,7 +35,12 @@ impl Machine {
         self.uptime_s = uptime_s;
         let uptime = Duration::from_secs(uptime_s as u64);
         simulate(self.origin + uptime, (BOOT_TIME + uptime_s * SECOND + error) as u64);
-        self.clock.check(|| Facts { is_synchronised: Ok(is_synchronised), uptime, lacks_space: false });
+        self.clock.check(|| Facts {
+            is_synchronised: Ok(is_synchronised),
+            uptime,
+            was_suspended: false,
+            lacks_space: false,
+        });
     }
 
     fn restart(&mut self, boot_id: &str, wait: Option<Duration>) {
@@ -175,6 +180,18 @@ fn without_the_key_times_are_corrected_and_only_a_clock_that_is_behind_is_awaite
         machine.restart("second", None);
         assert_eq!(frames.map(|frame| machine.delivered_s(&frame)), [10; 3]);
     }
+}
+
+#[test]
+fn a_suspension_is_no_reason_to_correct_earlier_times() {
+    let mut machine = Machine::boot(0, None);
+    machine.at(10, 0, false);
+    let frame = machine.scrape();
+    let uptime = Duration::from_secs(20);
+    simulate(machine.origin + uptime, (BOOT_TIME + 20 * SECOND + DAY) as u64);
+    machine.clock.check(|| Facts { is_synchronised: Ok(false), uptime, was_suspended: true, lacks_space: false });
+    machine.at(100, DAY, true);
+    assert_eq!(machine.delivered_s(&frame), 10);
 }
 
 #[test]

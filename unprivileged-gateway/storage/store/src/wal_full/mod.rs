@@ -15,14 +15,18 @@ use crate::needed::{Backlog, sync_copies};
 use crate::release::search::{Extract, append_copy};
 use crate::{PUSH_REFUSED_FROM, Role, SignalLog, Store, frame_codec};
 use config::{Config, DestinationKind, DestinationRef, OnWalFull};
+use std::collections::VecDeque;
 use std::error::Error;
 use std::time::{Duration, Instant};
 use unconfirmed::{Examination, records_in};
 use wal::{Appended, DestinationId, Frame};
 
-/// The fill level from which records are given up. It is lower in a WAL so small that two segments fill the rest.
+/// The fill level from which records are given up. It is lower in a WAL so small that two segments fill the rest, or
+/// that the records of [`FREED_WITHIN`] do.
 const GIVES_UP_FROM: f64 = 0.80;
-const GIVES_UP_FROM_MIN: f64 = 0.70;
+const GIVES_UP_FROM_MIN: f64 = 0.30;
+/// The time for a check, the review of the delivery loop, the sync of its cursor, and the deletion of segments.
+const FREED_WITHIN: Duration = Duration::from_secs(6);
 /// The fill level is brought this far below that.
 const FREED: f64 = 0.05;
 /// Only sources that cannot repeat their records fill a WAL this far, so a slow destination then counts as failing.
@@ -44,6 +48,20 @@ const PAUSE: Duration = Duration::from_secs(5);
 pub(crate) struct LastChecks {
     failed_at: Option<Instant>,
     raised_floor_at: Option<Instant>,
+    /// The bytes ever written at each check, since the last one that is [`FREED_WITHIN`] ago.
+    written: VecDeque<(Instant, u64)>,
+}
+
+impl LastChecks {
+    /// Returns how much is written until space that is given up now is free.
+    fn expected_bytes(&mut self, now: Instant, written: u64) -> f64 {
+        self.written.push_back((now, written));
+        while self.written.get(1).is_some_and(|(at, _)| now >= *at + FREED_WITHIN) {
+            self.written.pop_front();
+        }
+        let (since, before) = self.written[0];
+        written.saturating_sub(before) as f64 * FREED_WITHIN.div_duration_f64((now - since).max(FREED_WITHIN))
+    }
 }
 
 /// A destination that may give up records.
@@ -56,10 +74,11 @@ struct Failing<'a> {
 pub(crate) fn make_room(store: &Store, config: &Config, shard: &SignalLog) {
     let (space, log) = (store.space(), shard.log.name());
     let fill = space.pressure(log).fraction;
-    let two_segments = 2.0 * space.segment_bytes(log) as f64 / space.capacity(log) as f64;
-    let from = (PUSH_REFUSED_FROM - two_segments).clamp(GIVES_UP_FROM_MIN, GIVES_UP_FROM);
     let now = telemetry::now();
     let mut last = shard.wal_full.lock();
+    let written = store.shards(shard.signal).iter().map(|shard| shard.log.end().1).sum();
+    let margin = last.expected_bytes(now, written).max(2.0 * space.segment_bytes(log) as f64);
+    let from = (PUSH_REFUSED_FROM - margin / space.capacity(log) as f64).clamp(GIVES_UP_FROM_MIN, GIVES_UP_FROM);
     if fill < from || last.failed_at.is_some_and(|at| now < at + PAUSE) {
         return;
     }

@@ -228,13 +228,14 @@ fn what_a_pod_states_against_kubernetes_is_disputed_unless_it_forwards() {
     };
 
     let all = Some("k8s.namespace.name");
-    let table: [(&[(&str, &str)], _); 7] = [
+    let table: [(&[(&str, &str)], _); 8] = [
         (&[], None),
+        (&[("namespace", "payments")], None),
         (&[("k8s.namespace.name", "shop"), ("team", "cart")], None),
         (&[("k8s.pod.uid", "b"), ("team", "any")], None),
         (&[("team", "cash")], Some("team")),
         (&[("k8s.namespace.name", "bank")], all),
-        (&[("namespace", "bank")], all),
+        (&[("namespace", "bank"), ("host.name", "other")], all),
         (&[("k8s.pod.uid", "c")], all),
     ];
     for (resource, expected) in table {
