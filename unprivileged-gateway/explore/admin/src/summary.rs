@@ -124,8 +124,8 @@ fn state(status: &DestinationStatus, now_ms: u64) -> String {
     }
     let limited = match &limited[..] {
         [] => String::new(),
-        [stream] => format!("; stream {} is rate-limited", truncate(stream)),
-        [stream, others @ ..] => format!("; stream {} and {} more are rate-limited", truncate(stream), others.len()),
+        [stream] => format!("; stream {} is at a limit", truncate(stream)),
+        [stream, others @ ..] => format!("; stream {} and {} more are at a limit", truncate(stream), others.len()),
     };
     let behind =
         if oldest_s > BEHIND_S && limited.is_empty() { format!("; {} behind", age(oldest_s)) } else { String::new() };
@@ -257,7 +257,7 @@ mod tests {
         assert_eq!(summary_with(|_| {}), "accepts 106,000 lines/s, p99 435 ms");
         assert_eq!(
             summary_with(|s| s.condition.limited = vec!["{app=\"x\"}".to_owned()]),
-            "accepts 106,000 lines/s, p99 435 ms; stream {app=\"x\"} is rate-limited"
+            "accepts 106,000 lines/s, p99 435 ms; stream {app=\"x\"} is at a limit"
         );
         assert_eq!(
             summary_with(|s| s.ledgers[0].waiting.oldest_age_s = 200.0),

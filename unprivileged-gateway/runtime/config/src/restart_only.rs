@@ -23,7 +23,8 @@ pub fn retain_fixed(old: &Config, mut new: Config) -> (Config, Vec<&'static str>
     hold("storage.commit_window", *commit_window == new.storage.commit_window);
     hold("storage.compress", *compress == new.storage.compress);
     hold("storage.shards", *shards == new.storage.shards);
-    hold("storage.retain", *retain == new.storage.retain);
+    // A signal that is no longer listed keeps its time, so that the records of a removed rule can still be released.
+    hold("storage.retain", retain.keys().all(|signal| new.storage.retain.contains_key(signal)));
     hold("storage.ephemeral", *ephemeral == new.storage.ephemeral);
     let budget = hold("memory.budget", old.memory.budget == new.memory.budget);
     // Combining a new address or certificate with the old credentials, or the reverse, could admit the wrong users or
@@ -43,6 +44,7 @@ pub fn retain_fixed(old: &Config, mut new: Config) -> (Config, Vec<&'static str>
     let Config { node, mut storage, mut memory, probe, kubernetes, cluster, local_view, .. } = old.clone();
     memory.state = new.memory.state;
     storage.reroute_backlog = new.storage.reroute_backlog;
+    storage.retain.extend(&new.storage.retain);
     (Config { node, storage, memory, probe, kubernetes, cluster, local_view, ..new }, pending)
 }
 

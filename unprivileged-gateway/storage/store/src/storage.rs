@@ -100,6 +100,9 @@ impl Storage {
     pub fn reconfigure(&self, config: &Config) {
         let _guard = self.store.0.reconfiguring.lock();
         self.store.register_destinations(config);
+        for shard in self.store.logs() {
+            shard.log.set_retention(crate::retention::Retention::of(config, shard.signal).all_ns);
+        }
         self.releases.configure(config);
         self.derived.configure(config);
         self.offers.configure(config);

@@ -121,7 +121,7 @@ impl Inner {
     /// Whether a delivered segment stays if space allows. It does for `retain_ns`, and also for `recent.age_ns` unless
     /// the later segments already hold `recent.bytes`.
     fn is_recent(&self, segment: &Segment, later_bytes: u64, now: u64) -> bool {
-        self.was_written_within(segment, self.retain_ns, now)
+        self.was_written_within(segment, self.retain_ns.load(Acquire), now)
             || (self.was_written_within(segment, self.recent.age_ns, now) && later_bytes < self.recent.bytes)
     }
 

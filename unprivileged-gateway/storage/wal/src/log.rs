@@ -141,7 +141,7 @@ pub(crate) struct Inner {
     pub(crate) segment_bytes: u64,
     pub(crate) roll_age_ns: u64,
     pub(crate) tail_bytes: usize,
-    pub(crate) retain_ns: u64,
+    pub(crate) retain_ns: AtomicU64,
     pub(crate) recent: RecentFrames,
     pub(crate) evictable: Vec<String>,
     pub(crate) pinned_seq: AtomicU64,

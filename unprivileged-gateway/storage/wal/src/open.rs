@@ -74,7 +74,7 @@ fn empty(disk: Arc<dyn Disk>, options: LogOptions, now: u64) -> Inner {
         segment_bytes: options.segment_bytes,
         roll_age_ns: options.roll_age_ns,
         tail_bytes: options.tail_bytes,
-        retain_ns: options.retain_ns,
+        retain_ns: options.retain_ns.into(),
         recent: options.recent,
         evictable: options.evictable,
         pinned_seq: AtomicU64::new(options.pinned_seq),

@@ -10,6 +10,7 @@ use crate::scan::{ScanStep, Scanner};
 use crate::segment;
 use std::io;
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// The synced part of a segment that holds frames.
@@ -107,12 +108,17 @@ impl Log {
 
     /// How long delivered segments are kept.
     pub fn retention(&self) -> Duration {
-        Duration::from_nanos(self.0.retain_ns)
+        Duration::from_nanos(self.0.retain_ns.load(Ordering::Acquire))
+    }
+
+    /// Replaces [`crate::LogOptions::retain_ns`].
+    pub fn set_retention(&self, retain_ns: u64) {
+        self.0.retain_ns.store(retain_ns, Ordering::Release);
     }
 
     /// Whether delivered segments are kept for a time.
     pub fn retains(&self) -> bool {
-        self.0.retain_ns > 0
+        !self.retention().is_zero()
     }
 }
 

@@ -131,6 +131,27 @@ async fn a_rule_that_is_removed_during_an_outage_leaves_nothing_counted_as_filte
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_rule_that_reloads_add_and_remove_keeps_its_records_for_a_release() {
+    let _guard = shared().await;
+    let backend = Backend::start();
+    let mut setup = Setup { storage_max: "64MiB".into(), ..Setup::default() }.loki("logs", Some(backend.address), "");
+    block_in_place(|| {
+        let gateway = setup.start();
+        setup.loki[0].2 = "hold_back: { noise: { signal: logs, where: { line: '<<noise.*' } } }".into();
+        assert_eq!(crate::remote_write_input::reload(&setup).status, 200);
+        // Without a retention, only the two newest segments would stay.
+        for round in 1..=8 {
+            send_lines(&setup, "shop/web", "INFO", (0..250).map(|n| format!("<<noise>> {round} {n:3000}")));
+            finished(&gateway, "loki", "logs", round * 250);
+        }
+
+        setup.loki[0].2.clear();
+        assert_eq!(crate::remote_write_input::reload(&setup).status, 200);
+        assert_eq!(release(&setup, "--rule noise --since 1h"), (2_000, 0));
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_diff_of_a_file_warns_about_a_rule_that_hides_all_errors_of_a_service() {
     let _guard = shared().await;
     let backend = Backend::start();

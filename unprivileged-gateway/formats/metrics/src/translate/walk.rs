@@ -126,7 +126,7 @@ pub(super) fn request(
 }
 
 pub(super) struct Walk<'t, 'o> {
-    request: (&'t [u8], &'t IntakeMetadata),
+    pub(super) request: (&'t [u8], &'t IntakeMetadata),
     pub(super) options: &'t TranslateOptions,
     pub(super) state: &'t mut RequestState,
     pub(super) series_state: &'t mut SeriesState,

@@ -68,7 +68,7 @@ impl Authorizer {
         if let Some(header) = &self.tenant_header {
             return tenants::named(headers, header);
         }
-        if let Some(named) = headers.get(tenant::HEADER) {
+        if let Some(named) = headers.get(tenant::HEADER).filter(|named| !named.is_empty()) {
             self.ignore_tenant(named);
         }
         Ok(None)
