@@ -77,6 +77,7 @@ struct ProcessAccount {
     confirmed: BTreeMap<usize, u64>,
     /// The last counts of each ledger: dropped, damaged and given up.
     losses: BTreeMap<String, (u64, u64, u64)>,
+    dropped_without_ledger: u64,
 }
 
 /// An event after which confirmed records may be sent again.
@@ -110,6 +111,7 @@ pub(crate) struct Oracle {
     /// Delays count from this time on, because a member was down or a thread hung before it.
     excused_until: Duration,
     has_tenant_limit: bool,
+    has_invalid_records: bool,
     /// What `node.max_delay` adds to the times of the default, once for the sync and once for sending.
     allowed_delay: Duration,
     /// Whether a member may have got deltas of a series after newer ones. They get no sample of their own.
@@ -147,6 +149,7 @@ impl Oracle {
             unreconciled: Vec::new(),
             excused_until: Duration::ZERO,
             has_tenant_limit,
+            has_invalid_records: scenario.load.poison_per_mille + scenario.load.invalid_per_mille > 0,
             allowed_delay: 2 * Duration::from_secs(scenario.settings.max_delay_s - 1),
             has_late_deltas: false,
             may_reset_sums: has_tenant_limit || scenario.load.has_churn,
@@ -435,7 +438,10 @@ impl Oracle {
                 // The deltas in a copy are in the sum, but get no sample of their own.
                 "not_newer" => self.has_late_deltas || self.backends[backend].given_up > 0,
                 "max_age" => any(|it| it.max_age_s.is_some()),
-                "quarantine_full" => any(|it| it.drops_when_quarantine_is_full),
+                // Both are rules for records that the backend has rejected, or that have no valid tenant.
+                "quarantine_full" | "partly_stored" => {
+                    self.has_invalid_records || any(|it| it.drops_when_quarantine_is_full)
+                }
                 "not_configured" | "intake_off" => any(|it| !it.is_configured),
                 _ => false,
             };
@@ -478,6 +484,15 @@ impl Oracle {
                     "the ledger has {sent} records as sent, and backend {backend} has confirmed {confirmed}"
                 ));
             }
+        }
+    }
+
+    /// Notes the total that a process has dropped for removed destinations whose backlogs came with a hand-over, and
+    /// which have no ledger.
+    pub(crate) fn dropped_without_ledger(&mut self, process: usize, total: u64) {
+        let increase = total - std::mem::replace(&mut self.processes[process].dropped_without_ledger, total);
+        for backend in self.backends.iter_mut().filter(|it| it.versions.iter().any(|(it, _)| !it.is_configured)) {
+            backend.dropped += increase;
         }
     }
 

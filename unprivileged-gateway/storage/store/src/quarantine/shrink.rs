@@ -32,8 +32,8 @@ fn size_needed(space: &Space) -> Option<u64> {
     }
     for log in Signal::ALL.map(Signal::name).into_iter().filter(|log| space.is_filled_to(log, CROWDED_FROM)) {
         let missing = used(log) / CROWDED_TO - space.capacity(log) as f64;
-        // Up to two segments stay on the disk after their items have been dropped.
-        let lingering = 2.0 * space.segment_bytes(QUARANTINE) as f64;
+        // A segment stays on the disk for a while after its items have been dropped.
+        let lingering = space.segment_bytes(QUARANTINE) as f64;
         size = size.min((used(QUARANTINE) - missing - lingering).max(space.guarantee(QUARANTINE) as f64));
     }
     size.is_finite().then_some(size as u64)
@@ -48,8 +48,7 @@ impl QuarantineLog {
     /// Drops the oldest items if their space is needed. It blocks on the disk.
     pub(crate) fn shrink(&self, space: &Space, config: &Config) {
         let Some(size) = size_needed(space) else { return };
-        // The segments of the items that were last dropped may not have been deleted yet.
-        let excess = self.log().waiting(&QuarantineLog::retaining_destination().id()).bytes.saturating_sub(size);
+        let excess = self.excess_over(size);
         if excess == 0 || self.cannot_shrink() {
             return;
         }
@@ -62,6 +61,16 @@ impl QuarantineLog {
         if dropped_bytes < excess {
             *self.0.shrinks_again_at.lock() = Some(telemetry::now() + PAUSE);
         }
+    }
+
+    /// Returns the size of the items that must go for the rest to take `size` on the disk. Small items take much more
+    /// than their own size, and the segments of those that were last dropped may not have been deleted yet.
+    fn excess_over(&self, size: u64) -> u64 {
+        let id = QuarantineLog::retaining_destination().id();
+        let first_seq = self.log().cursor(&id).map_or(0, |cursor| cursor.seq);
+        let needed = self.log().segments().into_iter().filter(|segment| segment.seqs.end > first_seq);
+        let on_disk: u64 = needed.map(|segment| segment.offsets.end).sum();
+        (self.log().waiting(&id).bytes as f64 * (1.0 - size as f64 / on_disk as f64)) as u64
     }
 
     /// Whether waiting would free no space.

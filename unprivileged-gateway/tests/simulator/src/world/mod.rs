@@ -218,6 +218,9 @@ impl World<'_> {
         let Some(process) = &self.members[member].process else { return };
         let mut oracle = self.oracle.lock();
         oracle.check_ledgers(process.number, &process.ledgers());
+        let dropped = process.storage.store.telemetry().dropped_before_delivery();
+        let of_removed = dropped.iter().filter(|((_, rule), _)| rule == "not_configured");
+        oracle.dropped_without_ledger(process.number, of_removed.map(|(_, records)| records).sum());
         let bytes = process.services.budget.used_by(BudgetShare::Delivery);
         self.totals.memory_bytes = self.totals.memory_bytes.max(bytes);
         // Each delivery loop may exceed its share by a few of the largest requests.
