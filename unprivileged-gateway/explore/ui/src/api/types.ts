@@ -166,7 +166,7 @@ export interface DestinationStatus {
   /** The parts of `dropped`. */
   dropped_by: DroppedByRule[];
   failing_tenants: FailingTenant[];
-  /** The number of records that `at_most`, `max_age` or `on_quarantine_full: drop` deleted. */
+  /** The number of records that `at_most`, `max_age`, a full WAL or a full quarantine deleted. */
   given_up: number;
   /** Whether it has a `where` that has selected none of the records since the start. */
   has_matched_nothing: boolean;
