@@ -33,9 +33,9 @@ class Searcher:
     def get(self, path: str) -> Json:
         return json.loads(fetch(f"{self.url}/api/v1/{path}", None, {"Authorization": f"Bearer {self.token}"}).text())
 
-    def check_nodes(self, nodes: list[Json]) -> None:
+    def check_nodes(self, nodes: list[Json], expected: Collection[str] = ()) -> None:
         names, missing = {node["name"] for node in nodes}, {node["name"] for node in nodes if node["error"]}
-        expect((names, missing) == (self.nodes, set(self.missing)), f"the nodes are {nodes}")
+        expect((names, missing) == (set(expected or self.nodes), set(self.missing)), f"the nodes are {nodes}")
 
     def records(self, path: str) -> list[Json]:
         records: list[Json] = []
@@ -65,7 +65,8 @@ class Searcher:
 
     def find_incident(self) -> None:
         found = self.get("services?scope=cluster")
-        self.check_nodes(found["nodes"])
+        # The replicas have the spans of the collectors, which send through them.
+        self.check_nodes(found["nodes"], REPLICAS)
         incidents = [(incident["text"], incident["origin"]["name"]) for incident in found["causes"]]
         expect(("checkout, orders and billing fail", "billing") in incidents, f"the incidents are {incidents}")
 

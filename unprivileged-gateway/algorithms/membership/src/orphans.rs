@@ -163,6 +163,9 @@ impl OrphanedLogs {
 
     /// Applies a report from its member, or one that another member relayed.
     pub fn receive(&mut self, report: BacklogReport) {
+        if self.is_listed_as_lost(&report) {
+            return;
+        }
         let known = self.entries.get(&report.member).map(|entry| entry.known.report.order());
         let is_current = match self.present.get(&report.member) {
             // This node has no entry about itself.
@@ -174,6 +177,12 @@ impl OrphanedLogs {
         } else if report.records > 0 && known.is_some_and(|known| known > report.order()) {
             self.corrections.insert(report.member);
         }
+    }
+
+    /// Whether this is the last report of a lost disk, with the time that another member has computed for it.
+    fn is_listed_as_lost(&self, report: &BacklogReport) -> bool {
+        let Some(BacklogEntry { known, is_silent: true, .. }) = self.entries.get(&report.member) else { return false };
+        report.records > 0 && known.report.number.abs_diff(report.number) <= SAME_REPORT_MS
     }
 
     /// Applies the final report of a leaving member, which overrides all other reports.
@@ -408,6 +417,19 @@ mod tests {
         }
         list.receive(report("member", 1, 1, 7));
         assert!(list.has_backlog("member") && list.known().count() == ORPHANS_MAX);
+    }
+
+    #[test]
+    fn a_lost_disk_is_reported_once_although_another_member_has_a_later_time_for_it() {
+        let disk = |at_ms| BacklogReport::of_disk("a", "d", at_ms, 7, 7);
+        let mut list = OrphanedLogs::default();
+        list.lose_disk(disk(1_000));
+        assert_eq!(list.tick(Duration::from_secs(40), 40_000, Duration::MAX).len(), 1);
+        list.receive(disk(1_003));
+        for seconds in [41, 100] {
+            assert_eq!(list.tick(Duration::from_secs(seconds), seconds * 1_000, Duration::MAX), []);
+            assert_eq!(list.orphans().count(), 1);
+        }
     }
 
     #[test]

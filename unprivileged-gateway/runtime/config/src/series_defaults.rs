@@ -5,7 +5,7 @@ use crate::yaml_tree::{Entry, Node, Value};
 /// The sections that may yield series, which are not OTLP.
 const SOURCES: [&[&str]; 3] = [&["scrape"], &["receive", "remote_write"], &["receive", "edge"]];
 
-/// Returns the names of the OTLP destinations that have metrics, unless there are no series or a destination takes them.
+/// Returns the OTLP destinations that have metrics, unless there are no series or a destination takes them.
 pub(crate) fn needed(tree: &Node) -> Vec<String> {
     let has_series = SOURCES.iter().any(|path| map_at(tree, path).is_some());
     let destinations = |kind: &str| {

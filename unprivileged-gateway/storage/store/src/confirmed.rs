@@ -6,6 +6,7 @@
 //!
 //! Invariant: what is listed stays true. A frame that a crash or a limit has left out only counts as unconfirmed.
 
+use crate::ledger::Coverage;
 use crate::reader::progress::{SourceLabels, join_ranges};
 use crate::saved_state::read_at_start;
 use config::{DestinationRef, Routing};
@@ -21,17 +22,6 @@ use wal::{Disk, Durability, Log};
 const SAVE_EVERY: Duration = Duration::from_secs(5);
 /// The maximum number of separate ranges of one scope.
 const RANGES_MAX: usize = 1 << 16;
-
-/// How much of some frames a backend has confirmed. A later variant is less.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Coverage {
-    /// It has confirmed all records that its conditions select.
-    #[default]
-    Selected,
-    /// It has confirmed those that were left after settings such as `write_relabel` had removed some.
-    Encoded,
-    Unknown,
-}
 
 /// The records that a destination sends.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,7 +1,7 @@
 //! Keeps the WALs within their file system, so that a small disk fills like a small `storage.max`.
 //!
 //! The size of the file system limits `storage.max` at a start. Its free space limits the part that the WALs share, and
-//! the delivered records that they keep. Limitation: the guaranteed part of each WAL does not shrink with the free space.
+//! the delivered records that they keep. Limitation: the guaranteed part of each WAL does not shrink.
 
 use crate::Store;
 use config::Config;

@@ -80,13 +80,13 @@ pub mod watch;
 
 pub use append::{AppendResult, PUSH_REFUSED_FROM, Receipt, SCRAPE_SKIPPED_FROM};
 pub use commit::Committer;
-pub use confirmed::{Coverage, Scope};
+pub use confirmed::Scope;
 pub use derived::{Derived, spans};
 pub use destination_config::destinations_of;
 pub use frames::frame_codec;
 pub use intake::{Intake, SubmitResult, received};
 pub use ledger::{AT_MOST, INTAKE_OFF, MAX_AGE, NOT_CONFIGURED, QUARANTINE_FULL, WAL_FULL};
-pub use ledger::{Counted, Counts, CursorStep, DropRule, Health, Ledger, Outcome, Reading};
+pub use ledger::{Counted, Counts, Coverage, CursorStep, DropRule, Health, Ledger, Outcome, Reading};
 pub use outlet::{CannotHide, Outlet};
 pub use quarantine::{QuarantineItem, QuarantineLog};
 pub use relay::Relayed;

@@ -48,7 +48,7 @@ impl DestinationLoop {
         let (destination, signal, now) = (&self.setup.id, self.setup.signal, telemetry::now());
         if self.reports.warned_at.is_none_or(|at| now >= at + WARN_EVERY) {
             self.reports.warned_at = Some(now);
-            tracing::warn!(%destination, %signal, answer = response.text, "destination accepted records with a warning");
+            tracing::warn!(%destination, %signal, answer = response.text, "destination accepted records, and warns");
         }
         let text = format!("it has accepted {signal} with a warning: {}", response.text);
         self.note_problem(Kind::DestinationWarns, &text, response);

@@ -297,7 +297,8 @@ pub(super) mod tests {
     fn a_unit_of_a_user_has_its_own_name() {
         for (user_unit, expected) in [("backup.service", "backup.service"), ("init.scope", "user@1000.service")] {
             let export = format!(
-                "__CURSOR=c\n__REALTIME_TIMESTAMP=1\n_SYSTEMD_UNIT=user@1000.service\n_SYSTEMD_USER_UNIT={user_unit}\n\n"
+                "__CURSOR=c\n__REALTIME_TIMESTAMP=1\n_SYSTEMD_UNIT=user@1000.service\n\
+                 _SYSTEMD_USER_UNIT={user_unit}\n\n"
             );
             assert_eq!(parse(export.as_bytes()).expect("the entry is valid").unit, expected);
         }

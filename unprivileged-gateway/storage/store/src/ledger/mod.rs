@@ -12,7 +12,7 @@ mod reading;
 mod step;
 
 pub use reading::{Counted, Reading};
-pub use step::{Counts, CursorStep, Outcome};
+pub use step::{Counts, Coverage, CursorStep, Outcome};
 
 use crate::SignalLog;
 use announce::Announced;

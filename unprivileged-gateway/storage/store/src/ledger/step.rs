@@ -2,10 +2,20 @@
 //!
 //! Invariant: each record is counted under exactly one outcome, and no outcome is the remainder of the others.
 
-use crate::confirmed::Coverage;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use telemetry::RecordsAndBytes;
+
+/// How much of some frames a backend has confirmed. A later variant is less.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Coverage {
+    /// It has confirmed all records that its conditions select.
+    #[default]
+    Selected,
+    /// It has confirmed those that were left after settings such as `write_relabel` had removed some.
+    Encoded,
+    Unknown,
+}
 
 /// What has happened to a record. A later variant is worse than an earlier one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -182,8 +182,9 @@ impl Round<'_> {
         self.rates.streams.entry((self.tenant, source_of(labels))).or_insert(new)
     }
 
-    /// Returns whether a stream needs pushes of its own, because Loki may find its entries too old or refuse the stream, or
-    /// because it has reached half of the limit. This adds `amount` to the stream's rate, so call it once for each stream.
+    /// Returns whether a stream needs pushes of its own, because Loki may find its entries too old or refuse the
+    /// stream, or because it has reached half of the limit. This adds `amount` to the stream's rate, so call it once
+    /// for each stream.
     pub(crate) fn is_alone(&mut self, labels: &str, amount: Amount) -> bool {
         let now = self.now;
         let others = self.rates.other_senders;
