@@ -67,8 +67,6 @@ def problems(trial: Trial) -> None:
     gateway = {"replicas": 2, "autoscaling": {"enabled": False}, "config": {"scrape": scrape}}
     release.install("alloy-gateway", values={"gateway": gateway, "collector": {"enabled": True}})
     writer = Writer(trial, "writer")
-    # The collectors may have started long before the replicas that they send to.
-    wait_for("an empty list", lambda: not release.api("bulkhead-0", "/api/v1/problems")["problems"])
 
     with watched(release) as responses:
         for replicas in (4, 2):

@@ -4,9 +4,10 @@ use std::time::Duration;
 use telemetry::problems::{Finding, Kind, Observations, Unit};
 use telemetry::{Condition, DestinationState, DestinationStatus, LogStatus, QUARANTINE, StatusSnapshot};
 
-/// A shorter failure is an ordinary retry. An edge needs longer to find another member of its core.
+/// A shorter failure is an ordinary retry. An edge needs longer to find another member of its core, whose
+/// addresses a cluster's DNS caches for 30 s.
 const DOWN_AFTER_MS: u64 = 10_000;
-const CORE_DOWN_AFTER_MS: u64 = 30_000;
+const CORE_DOWN_AFTER_MS: u64 = 60_000;
 /// A backlog that is older than this and the allowed delay is not just waiting for its batch.
 const BEHIND_AFTER: Duration = Duration::from_secs(30);
 /// The backlog of a restart or a hand-over is old, but is normally delivered within this time.
