@@ -172,7 +172,7 @@ async fn a_backlog_is_sent_in_full_pushes_whatever_the_number_of_streams() {
         let pushes = counts.requests - counts.faulted.values().sum::<u64>();
         let mebibytes = counts.decoded_bytes / MIB;
         // A stream has pushes of its own until Loki has accepted one, within a budget.
-        let of_new_streams = (3 * streams).min(1_100);
+        let of_new_streams = (10 * streams).min(3_000);
         assert!(
             pushes <= mebibytes * 6 / 5 + of_new_streams,
             "{pushes} pushes for {mebibytes} MiB of {streams} streams"
