@@ -173,7 +173,7 @@ logs:
     parsed: {{ labels: {{ job: tills, site: parsed }}, parse: auto }}
 scrape:
   static:
-    shop: {{ interval: 1s, targets: [ '{target}' ], labels: {{ site: scrape, box: south }} }}
+    shop: {{ interval: 1s, targets: [ '{target}' ], labels: {{ site: scrape, box: south, instance: till }} }}
 "
     );
 
