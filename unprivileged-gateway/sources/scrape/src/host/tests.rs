@@ -156,6 +156,9 @@ impl Exporter {
         let port = free_port();
         let mut command = Command::new(binary);
         command.arg(format!("--web.listen-address=127.0.0.1:{port}")).stderr(Stdio::null()).stdout(Stdio::null());
+        // This is node-exporter's own default. Debian's build also omits /mnt, /media and all of /run.
+        let excluded = "^/(dev|proc|run/credentials/.+|sys|var/lib/docker/.+|var/lib/containers/storage/.+)($|/)";
+        command.arg(format!("--collector.filesystem.mount-points-exclude={excluded}"));
         let mut process = Process::spawn(&mut command).unwrap();
         process
             .wait_until("node-exporter listens", Duration::from_secs(20), || TcpStream::connect(("127.0.0.1", port)));
