@@ -50,20 +50,7 @@
 
       checks = forEachSystem (pkgs: import ./nix/checks.nix { inherit self nixpkgs pkgs; });
 
-      devShells = forEachSystem (pkgs: {
-        default = pkgs.mkShell {
-          inputsFrom = [ pkgs.bulkhead-probe ];
-          env = pkgs.bulkhead-probe.bpfVariables // { NIX_SET_BUILD_ID = "1"; };
-          packages = [
-            pkgs.bpftools
-            pkgs.clippy
-            pkgs.kubernetes-helm
-            pkgs.nodejs
-            pkgs.rust-analyzer
-            pkgs.rustfmt
-          ];
-        };
-      });
+      devShells = forEachSystem (pkgs: { default = import ./nix/shell.nix pkgs; });
 
       formatter = forEachSystem (pkgs: pkgs.nixfmt-tree);
     };

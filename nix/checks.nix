@@ -8,6 +8,7 @@
 let
   inherit (nixpkgs) lib;
   notices = import ./notices.nix { inherit lib pkgs; };
+  rust = import ./rust.nix pkgs;
 
   cargo =
     name: tools:
@@ -17,18 +18,16 @@ let
       script = "bash ${./check.sh} ${name}";
     };
 
-  # What a linter reports changes with its version, so it runs only in the version that the project uses. Its findings
-  # are about the source, so one architecture is enough.
-  linted =
-    name: tool: version: check:
-    if lib.versions.majorMinor tool.version == version && pkgs.stdenv.hostPlatform.isx86_64 then
-      check
-    else
-      lib.trace "SKIP ${name}: it needs ${lib.getName tool} ${version} on x86-64; `make lint` runs it" (
-        pkgs.runCommand "bulkhead-${name}-skipped" { } "touch $out"
-      );
-  rustVersion = (lib.importTOML ../Cargo.toml).workspace.metadata.toolchain;
-  helmVersion = "4.2";
+  # The findings of a linter are about the source, so one architecture is enough.
+  lints = lib.optionalAttrs pkgs.stdenv.hostPlatform.isx86_64 {
+    format = cargo "format" [ rust.rustfmt ];
+    lint = cargo "lint" [ rust.clippy ];
+    docs = cargo "docs" [ ];
+    chart = pkgs.runCommand "bulkhead-chart" { nativeBuildInputs = [ pkgs.kubernetes-helm ]; } ''
+      bash ${./check.sh} chart ${../helm/bulkhead}
+      touch $out
+    '';
+  };
 
   # Each .nix file in vm-tests is a scenario. As in a user's test, its nodes have a read-only `pkgs` without Bulkhead.
   scenarios = lib.mapAttrs' (file: _: {
@@ -37,12 +36,15 @@ let
       imports = [ (../vm-tests + "/${file}") ];
       node.specialArgs.bulkhead = self;
       defaults.virtualisation.diskSize = 2048;
+      # qemu uses KVM where the builder has it, and otherwise emulates the CPU.
+      requiredFeatures.kvm = false;
       # A newer type checker must not fail a scenario.
       skipTypeCheck = true;
     };
   }) (lib.filterAttrs (file: _: lib.hasSuffix ".nix" file) (builtins.readDir ../vm-tests));
 in
 scenarios
+// lints
 // {
   inherit (pkgs) bulkhead-gateway bulkhead-probe bulkhead-loadgen;
   modules = import ./module-check.nix { inherit self nixpkgs pkgs; };
@@ -53,14 +55,4 @@ scenarios
     bash ${./check.sh} contents probe ${pkgs.bulkhead-probe} ${notices pkgs.bulkhead-probe}
     touch $out
   '';
-
-  format = linted "format" pkgs.rustfmt rustVersion (cargo "format" [ pkgs.rustfmt ]);
-  lint = linted "lint" pkgs.clippy rustVersion (cargo "lint" [ pkgs.clippy ]);
-  docs = linted "docs" pkgs.rustc rustVersion (cargo "docs" [ ]);
-  chart = linted "chart" pkgs.kubernetes-helm helmVersion (
-    pkgs.runCommand "bulkhead-chart" { nativeBuildInputs = [ pkgs.kubernetes-helm ]; } ''
-      bash ${./check.sh} chart ${../helm/bulkhead}
-      touch $out
-    ''
-  );
 }

@@ -6,22 +6,20 @@
 }:
 let
   inherit (nixpkgs) lib;
+  inherit (lib) mkOption types;
 
-  # This omits the rest of NixOS, which would take seconds for each example.
+  # These are the options of NixOS that the checks need. The rest would take seconds for each example.
+  partOfNixos = {
+    options.assertions = mkOption { type = types.listOf types.raw; };
+    options.system.checks = mkOption { type = types.listOf types.package; };
+    options.systemd.services.bulkhead-gateway.environment = mkOption { type = types.attrsOf types.str; default = { }; };
+    options.users.groups = mkOption { type = types.raw; };
+    config.users.groups = lib.mkForce { nginx.name = "nginx"; };
+    config._module = { args = { inherit pkgs; }; check = false; };
+  };
   evaluate =
     settings:
-    lib.evalModules {
-      modules = [
-        ../nixos-modules
-        settings
-        { options.assertions = lib.mkOption { type = lib.types.listOf lib.types.raw; }; }
-        { options.environment = lib.mkOption { type = lib.types.anything; }; }
-        {
-          _module = { args = { inherit pkgs; }; check = false; };
-          services.bulkhead.enable = true;
-        }
-      ];
-    };
+    lib.evalModules { modules = [ ../nixos-modules partOfNixos settings { services.bulkhead.enable = true; } ]; };
 
   allOptions =
     options:
@@ -30,7 +28,7 @@ let
     );
   withExamples = lib.filter (option: option ? example) (allOptions (evaluate { }).options.services);
 
-  checkExample =
+  checksOfExample =
     option:
     let
       name = lib.showOption option.loc;
@@ -41,28 +39,22 @@ let
       failed = lib.filter (it: !it.assertion) config.assertions;
     in
     assert lib.assertMsg (failed == [ ]) "the example of ${name} is refused: ${(lib.head failed).message}";
-    checkFiles "the example of ${name}" config;
-
-  # `probe doctor` exits with 1 because of the sandbox, and with 78 for an invalid configuration.
-  checkFiles = what: config: ''
-    echo ${lib.escapeShellArg what}
-    gateway check --offline -c ${config.environment.etc."bulkhead/gateway.yaml".source} >/dev/null
-    probe doctor -c ${config.environment.etc."bulkhead/probe.yaml".source} >/dev/null || [ $? = 1 ]
-  '';
+    config.system.checks;
 
   template = (import ./template/flake.nix).outputs { inherit nixpkgs; bulkhead = self; };
   edges = (import ./template-edges/flake.nix).outputs { inherit nixpkgs; bulkhead = self; };
   # These machines have no disks yet, so only their units can be evaluated.
   units = lib.mapAttrs (_: it: it.config.systemd.services.bulkhead-gateway.serviceConfig) edges.nixosConfigurations;
   machine = template.packages.${pkgs.stdenv.hostPlatform.system}.default;
+  checks =
+    lib.concatMap checksOfExample withExamples
+    ++ lib.concatMap (file: (evaluate file).config.system.checks) [
+      ./template/bulkhead.nix
+      ./template-edges/core.nix
+      ./template-edges/box.nix
+    ];
 in
 # The machines are evaluated but not built.
 builtins.deepSeq [ machine.drvPath (builtins.toJSON units) ] (
-  pkgs.runCommand "bulkhead-modules" { nativeBuildInputs = [ pkgs.bulkhead-gateway pkgs.bulkhead-probe ]; } ''
-    ${lib.concatMapStrings checkExample withExamples}
-    ${checkFiles "the template" (evaluate ./template/bulkhead.nix).config}
-    ${checkFiles "the template's core" (evaluate ./template-edges/core.nix).config}
-    ${checkFiles "the template's box" (evaluate ./template-edges/box.nix).config}
-    touch $out
-  ''
+  pkgs.runCommand "bulkhead-modules" { inherit checks; } "touch $out"
 )

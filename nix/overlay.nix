@@ -1,6 +1,11 @@
 # The overlay that defines all packages, and builds them with the nixpkgs to which it is applied.
-final: _: {
-  bulkhead-gateway = final.callPackage ./program.nix {
+final: _:
+let
+  rust = import ./rust.nix final;
+  program = arguments: final.callPackage ./program.nix ({ inherit (rust) rustPlatform rustc; } // arguments);
+in
+{
+  bulkhead-gateway = program {
     package = "gateway";
     description = "Telemetry gateway that syncs data to disk before acknowledging it";
   };
@@ -11,14 +16,17 @@ final: _: {
     cargoBuildType = "quick";
     hardeningDisable = [ "fortify" ];
   };
-  bulkhead-gateway-pgo = final.callPackage ./pgo.nix { inherit (final) bulkhead-gateway; };
-  bulkhead-probe = final.callPackage ./program.nix {
+  bulkhead-gateway-pgo = final.callPackage ./pgo.nix {
+    inherit (final) bulkhead-gateway;
+    inherit (rust) rustc;
+  };
+  bulkhead-probe = program {
     package = "privileged-probe";
     program = "probe";
     description = "Stack sampler and log file reader for the Bulkhead gateway";
     pages = ../privileged-probe/pages;
   };
-  bulkhead-loadgen = final.callPackage ./program.nix {
+  bulkhead-loadgen = program {
     package = "loadgen";
     description = "Telemetry load generator, with mock backends that count received records";
   };

@@ -11,25 +11,49 @@ let
   probe = config.services.bulkhead.probe.enable or false;
   format = pkgs.formats.yaml { };
   inherit (lib) mkOption types;
+  inherit (import ./commands.nix { inherit lib pkgs; }) runAtBuild unitArguments;
 
   # Null values are omitted, so that users can remove a default.
   generated = format.generate "gateway.yaml" (lib.filterAttrsRecursive (_: value: value != null) cfg.settings);
+  command = verb: "${lib.getExe cfg.package} ${verb} -c /etc/bulkhead/gateway.yaml${unitArguments cfg.extraFlags}";
+  restartMarker = "/run/bulkhead-gateway/restart";
+
   # An invalid configuration fails the build instead of the service's start.
-  checked =
-    pkgs.runCommand "gateway-checked.yaml"
-      {
-        inherit generated;
-        withNulls = format.generate "settings.yaml" cfg.settings;
-        STATE_DIRECTORY = "/var/lib/bulkhead";
-        nativeBuildInputs = [ cfg.package ];
-      }
-      ''
-        gateway check --offline -c "$generated" >findings 2>&1 || { cat findings >&2; exit 1; }
-        # This prints the same warnings, and those about misspelled keys that are null. It never fails the build.
-        gateway check --offline -c "$generated" -c "$withNulls" || true
-        cp "$generated" "$out"
-      '';
-  canRun = pkgs.stdenv.buildPlatform.canExecute pkgs.stdenv.hostPlatform;
+  check =
+    let
+      ofUnit = config.systemd.services.bulkhead-gateway.environment;
+      variables =
+        {
+          STATE_DIRECTORY = "/var/lib/bulkhead";
+          CREDENTIALS_DIRECTORY = "/run/credentials/bulkhead-gateway.service";
+        }
+        // lib.filterAttrs (name: value: name != "PATH" && value != null) ofUnit
+        // cfg.checkEnvironment;
+      checkOf = files: "${runAtBuild cfg.package} check --offline ${lib.escapeShellArgs (files ++ cfg.extraFlags)}";
+      file = [ "-c" "${cfg.configFile}" ];
+      withNulls = lib.optionals usesSettings [ "-c" "${format.generate "settings.yaml" cfg.settings}" ];
+      hint = "help: give each variable of `environmentFile` a value in services.bulkhead.gateway.checkEnvironment";
+    in
+    pkgs.runCommand "bulkhead-gateway-check" { } ''
+      export ${lib.escapeShellArgs (lib.mapAttrsToList (name: value: "${name}=${value}") variables)}
+      if ! ${checkOf file} >findings 2>&1; then
+        cat findings >&2
+        ${lib.optionalString (cfg.environmentFile != null) "echo ${lib.escapeShellArg hint} >&2"}
+        exit 1
+      fi
+      # This prints the same warnings, and those about misspelled keys that are null. It never fails the build.
+      ${checkOf (file ++ withNulls)} || true
+      touch $out
+    '';
+
+  # Returns the firewall's settings that open `ports` as an option of the type `opening` says.
+  open =
+    where: ports:
+    lib.mkMerge [
+      (lib.mkIf (where == true) ports)
+      (lib.mkIf (lib.isList where) { interfaces = lib.genAttrs where (_: ports); })
+    ];
+  opening = types.either types.bool (types.nonEmptyListOf types.str);
 
   # Returns [ 4317 ] for "0.0.0.0:4317", and an empty list for a loopback address.
   port =
@@ -66,6 +90,7 @@ let
   hasPrivilegedPort = lib.any isPrivileged (tcpAddresses ++ udpAddresses ++ clusterAddresses);
   capabilities = [ (lib.optionalString hasPrivilegedPort "CAP_NET_BIND_SERVICE") ];
   cluster = cfg.settings.cluster;
+  opensCluster = cfg.openClusterFirewall != false;
   gossipOverHttp = (cluster.transport or null) == "http";
   gossipPorts = port (if gossipOverHttp then cfg.settings.http.listen else cluster.listen);
   handOverPort = lib.defaultTo 7947 (cluster.hand_over_port or null);
@@ -121,8 +146,8 @@ let
   clusterKeys = [ "http[.]listen" "cluster([.](enabled|listen|transport|hand_over_port))?" ];
   keysOfUnit =
     [ "scrape[.]containers" ]
-    ++ lib.optionals (cfg.openFirewall || hasPrivilegedPort) listenerKeys
-    ++ lib.optionals (cfg.openClusterFirewall || hasPrivilegedPort) clusterKeys;
+    ++ lib.optionals (cfg.openFirewall != false || hasPrivilegedPort) listenerKeys
+    ++ lib.optionals (opensCluster || hasPrivilegedPort) clusterKeys;
   isOfUser = definition: dirOf (toString definition.file) != toString ./.;
   ignoredKeys = lib.pipe options.services.bulkhead.gateway.settings.definitionsWithLocations [
     (lib.filter (definition: !usesSettings && isOfUser definition))
@@ -134,19 +159,6 @@ let
   usedCredentials = lib.optionals usesSettings (lib.unique (credentialsIn cfg.settings));
   # systemd's specifiers, such as %S, may stand for absolute paths.
   isAbsolute = path: builtins.match "[/%].*" path != null;
-
-  # Changes to these keys need a restart (docs/guides/operating.md). The gateway applies all others on a reload.
-  restartOnly = map (key: lib.attrByPath (lib.splitString "." key) null cfg.settings) [
-    "node"
-    "storage"
-    "memory"
-    "http.listen"
-    "http.tls"
-    "probe"
-    "kubernetes"
-    "cluster"
-    "local_view"
-  ];
 in
 {
   options.services.bulkhead.gateway = {
@@ -337,7 +349,7 @@ in
 
     configFile = mkOption {
       type = types.path;
-      default = if cfg.checkConfig && canRun then checked else generated;
+      default = generated;
       defaultText = lib.literalMD "generated from `settings`";
       example = lib.literalExpression "./gateway.yaml";
       description = ''
@@ -352,9 +364,33 @@ in
       default = true;
       example = false;
       description = ''
-        Whether to validate the settings with `gateway check --offline` when the system is built. Disable this if they
-        use variables that are defined only in `environmentFile`.
+        Whether to validate the configuration with `gateway check --offline` when the system is built. A `configFile`
+        outside the Nix store cannot be checked.
       '';
+    };
+
+    checkEnvironment = mkOption {
+      type = types.attrsOf types.str;
+      default = { };
+      example = { LOKI_URL = "https://loki.example/loki/api/v1/push"; };
+      description = ''
+        Values that stand for the variables of `environmentFile` during that check. Every user can read them, so write
+        no real secret.
+      '';
+    };
+
+    logLevel = mkOption {
+      type = types.nullOr types.str;
+      default = null;
+      example = "info,gateway::scrape=debug";
+      description = "The level of the process log: error, warn, info, debug or trace, also for single modules.";
+    };
+
+    extraFlags = mkOption {
+      type = types.listOf types.str;
+      default = [ ];
+      example = [ "--log-format=text" ];
+      description = "Further arguments of `gateway run`, which are checked with the configuration.";
     };
 
     credentials = mkOption {
@@ -379,21 +415,21 @@ in
     };
 
     openFirewall = mkOption {
-      type = types.bool;
+      type = opening;
       default = false;
-      example = true;
+      example = [ "wg0" ];
       description = ''
         Whether to open the firewall for OTLP, remote write, Loki's push API, syslog over TCP and UDP, the web UI and
-        edge gateways. Ports that listen on loopback are not opened.
+        edge gateways. A list names the only interfaces to open it on. Ports that listen on loopback are not opened.
       '';
     };
 
     openClusterFirewall = mkOption {
-      type = types.bool;
+      type = opening;
       default = false;
       description = ''
-        Whether to open the gossip and hand-over ports of `settings.cluster`. With `transport = "http"`, gossip uses the
-        port of `http.listen`.
+        Whether to open the gossip and hand-over ports of `settings.cluster`. A list names the only interfaces to open
+        them on. With `transport = "http"`, gossip uses the port of `http.listen`.
       '';
     };
   };
@@ -428,13 +464,13 @@ in
             + "/var/lib/bulkhead: mount the disk at /var/lib/private/bulkhead";
         }
         {
-          assertion = cfg.openClusterFirewall -> cfg.settings.cluster != null;
+          assertion = opensCluster -> cfg.settings.cluster != null;
           message =
             "services.bulkhead.gateway.openClusterFirewall is set, but settings.cluster is not: "
             + "configure the cluster, or disable openClusterFirewall";
         }
         {
-          assertion = cfg.openClusterFirewall -> handOverPort != 0;
+          assertion = opensCluster -> handOverPort != 0;
           message =
             "services.bulkhead.gateway.settings.cluster.hand_over_port is 0 (any free port), "
             + "which openClusterFirewall cannot open: set a fixed port";
@@ -460,15 +496,17 @@ in
     services.bulkhead.gateway.settings.probe = lib.mkIf probe (lib.mkDefault { });
 
     networking.firewall = lib.mkMerge [
-      (lib.mkIf cfg.openFirewall {
+      (open cfg.openFirewall {
         allowedTCPPorts = lib.concatMap port tcpAddresses;
         allowedUDPPorts = lib.concatMap port udpAddresses;
       })
-      (lib.mkIf (cfg.openClusterFirewall && cfg.settings.cluster != null) {
+      (open (if cluster == null then false else cfg.openClusterFirewall) {
         allowedTCPPorts = gossipPorts;
         allowedUDPPorts = lib.optionals (!gossipOverHttp) gossipPorts ++ lib.optional (gossipPorts != [ ]) handOverPort;
       })
     ];
+
+    system.checks = lib.optional (cfg.checkConfig && lib.hasPrefix builtins.storeDir "${cfg.configFile}") check;
 
     users.groups.bulkhead = { };
     # `DynamicUser` takes this user, and keeps its restrictions. D-Bus refuses a user that it cannot look up.
@@ -489,7 +527,9 @@ in
       unitConfig.StartLimitIntervalSec = 0;
       after = [ "network.target" ] ++ lib.optional probe "bulkhead-probe.socket";
       reloadTriggers = [ cfg.configFile ];
-      restartTriggers = [ (builtins.toJSON restartOnly) ];
+      # Otherwise senders would be refused during the whole activation.
+      stopIfChanged = false;
+      environment = lib.mkIf (cfg.logLevel != null) { BULKHEAD_LOG_LEVEL = cfg.logLevel; };
       serviceConfig = import ./hardening.nix // {
         # The gateway notifies systemd when it is ready, and pings the watchdog while its store responds
         # (docs/guides/operating.md).
@@ -497,8 +537,16 @@ in
         WatchdogSec = 30;
         # A start waits for a bad sector of the WAL for several minutes.
         TimeoutStartSec = 600;
-        ExecStart = "${lib.getExe cfg.package} run -c /etc/bulkhead/gateway.yaml";
-        ExecReload = "${pkgs.util-linux}/bin/kill -HUP $MAINPID";
+        ExecStart = command "run";
+        # Only the running gateway knows whether it accepts a change, and whether that needs a restart. The second line
+        # runs as root, so it reads nothing that the gateway has written. systemd turns the reload's job into that of
+        # the restart, so the switch waits for it.
+        ExecReload = [
+          (command "reload --restart-marker ${restartMarker}")
+          "+/bin/sh -c 'test ! -e ${restartMarker} || ${config.systemd.package}/bin/systemctl --no-block restart %n'"
+        ];
+        RuntimeDirectory = "bulkhead-gateway";
+        RuntimeDirectoryMode = "0700";
         LoadCredential = lib.mapAttrsToList (name: path: "${name}:${path}") cfg.credentials;
         EnvironmentFile = lib.optional (cfg.environmentFile != null) cfg.environmentFile;
         StateDirectory = "bulkhead";

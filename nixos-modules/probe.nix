@@ -9,6 +9,7 @@ let
   cfg = config.services.bulkhead.probe;
   format = pkgs.formats.yaml { };
   inherit (lib) mkOption types;
+  inherit (import ./commands.nix { inherit lib pkgs; }) runAtBuild unitArguments;
   # Settings at their defaults are omitted, so that the file also suits a `package` that does not know them.
   unused = {
     pods = lib.mapAttrs (_: option: option.default) skipping;
@@ -17,7 +18,17 @@ let
     link_roots = [ ];
   };
   logs = lib.filterAttrs (key: value: !(unused ? ${key} && unused.${key} == value)) cfg.settings.logs;
-  configFile = format.generate "probe.yaml" (cfg.settings // { inherit logs; });
+  # The probe applies `groups` only if it starts as root, so the unit does that.
+  configFile = format.generate "probe.yaml" (removeAttrs cfg.settings [ "groups" ] // { inherit logs; });
+  extraGroups = map toString (cfg.extraGroups ++ cfg.settings.groups or [ ]);
+  knownGroups = lib.mapAttrsToList (_: group: group.name) config.users.groups;
+  # `probe doctor` exits with 1 because the builder is not the machine, and otherwise only for invalid settings. The
+  # builder does not have the group `bulkhead`.
+  check = pkgs.runCommand "bulkhead-probe-check" { } ''
+    ${runAtBuild cfg.package} doctor -c ${configFile} --peer-group 0 ${lib.escapeShellArgs cfg.extraFlags} \
+      >/dev/null || [ $? = 1 ]
+    touch $out
+  '';
   # The options that containers' logs and each set of plain files have.
   skipping = {
     exclude = mkOption {
@@ -64,6 +75,30 @@ in
     enable = lib.mkEnableOption "the privileged Bulkhead probe";
     package = lib.mkPackageOption pkgs "bulkhead-probe" {
       extraDescription = "The flake's modules use the flake's own package, unless an overlay of yours defines it.";
+    };
+
+    extraGroups = mkOption {
+      type = types.listOf types.str;
+      default = [ ];
+      example = [ "nginx" ];
+      description = ''
+        The names or IDs of further groups whose files the probe may read. It always has `root` and `adm`, but most
+        services of NixOS give their logs to a group of their own, as nginx does with /var/log/nginx.
+      '';
+    };
+
+    extraFlags = mkOption {
+      type = types.listOf types.str;
+      default = [ ];
+      example = [ "--log-format=text" ];
+      description = "Further arguments of `probe run`, which are checked with the settings.";
+    };
+
+    checkConfig = mkOption {
+      type = types.bool;
+      default = true;
+      example = false;
+      description = "Whether to validate the settings with `probe doctor` when the system is built.";
     };
 
     settings = mkOption {
@@ -131,6 +166,15 @@ in
   };
 
   config = lib.mkIf cfg.enable {
+    # systemd does not start a service with an unknown group.
+    assertions = map (name: {
+      assertion = lib.elem name knownGroups || builtins.match "[0-9]+" name != null;
+      message =
+        "services.bulkhead.probe.extraGroups has `${name}`, which is not in users.groups: "
+        + "correct the name, or write the group's ID";
+    }) extraGroups;
+    system.checks = lib.optional cfg.checkConfig check;
+
     environment.systemPackages = [ cfg.package ];
     # This path is for `probe doctor -c`. The units name the file in the store, so that a change restarts them.
     environment.etc."bulkhead/probe.yaml".source = configFile;
@@ -141,8 +185,8 @@ in
       isSystemUser = true;
       group = "bulkhead-probe";
     };
-    # Some kernels default to 3 or 4, at which CAP_PERFMON is not sufficient.
-    boot.kernel.sysctl."kernel.perf_event_paranoid" = lib.mkDefault 2;
+    # Some kernels default to 3 or 4, at which CAP_PERFMON is not sufficient. This priority yields to `mkDefault`.
+    boot.kernel.sysctl = lib.mkIf cfg.settings.cpu.enabled { "kernel.perf_event_paranoid" = lib.mkOverride 1400 2; };
 
     systemd.sockets.bulkhead-probe = {
       description = "Socket between the Bulkhead probe and its gateway";
@@ -196,6 +240,8 @@ in
         "bulkhead-probe-containers.service"
       ];
       wantedBy = [ "multi-user.target" ];
+      # Otherwise there would be no profiles during the whole activation.
+      stopIfChanged = false;
       # Keep restarting, because the cause of a failed start may be temporary.
       unitConfig.StartLimitIntervalSec = 0;
       serviceConfig = import ./hardening.nix // {
@@ -206,7 +252,8 @@ in
         DynamicUser = false;
         RestrictSUIDSGID = false;
         User = "bulkhead-probe";
-        ExecStart = "${lib.getExe cfg.package} run -c ${configFile} --peer-group bulkhead";
+        ExecStart =
+          "${lib.getExe cfg.package} run -c ${configFile} --peer-group bulkhead${unitArguments cfg.extraFlags}";
         StateDirectory = "bulkhead-probe";
         StateDirectoryMode = "0700";
         AmbientCapabilities = if capabilities == [ ] then [ "" ] else capabilities;
@@ -215,7 +262,7 @@ in
         SupplementaryGroups = [
           "root"
           "adm"
-        ];
+        ] ++ extraGroups;
         # The probe needs no network, because its socket is in the file system.
         PrivateNetwork = true;
         IPAddressDeny = "any";

@@ -76,7 +76,7 @@ def dockerfile():
     admitted = [line[1:] for line in (ROOT / ".dockerignore").read_text().splitlines() if line.startswith("!")]
     for path in admitted:
         check((ROOT / path).exists(), f".dockerignore admits {path}, which does not exist")
-    rust = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["metadata"]["toolchain"]
+    rust = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["rust-version"]
     check(f"FROM rust:{rust}-trixie AS" in text, f"the Dockerfile does not build with Rust {rust} on Debian 13")
 
     stages = {name: body for name, body in re.findall(r"^FROM \S+ AS (\S+)\n(.*?)(?=^FROM |\Z)", text, re.M | re.S)}

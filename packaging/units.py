@@ -19,7 +19,6 @@ DEBIAN_PATHS = {
     "/nix/store/bulkhead-probe/bin/": "/usr/bin/",
     "/nix/store/probe.yaml": "/etc/bulkhead/probe.yaml",
     "/nix/store/systemd/": "/usr/",
-    "/nix/store/util-linux/": "/usr/",
 }
 
 

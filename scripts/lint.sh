@@ -23,7 +23,7 @@ python_files() {
         unprivileged-gateway/tests/{real,contract,manual,rules,benches,endurance} \
         unprivileged-gateway/tests/{destinations,confirmations,operator_input,safeguards}.py \
         unprivileged-gateway/formats/metrics/tests/it \
-        nix/tests/{build,sources}.py helm/tests/cluster privileged-probe/tests/languages/bench.py; do
+        nix/tests/{build,sources,whole}.py helm/tests/cluster privileged-probe/tests/languages/bench.py; do
         MYPYPATH=scripts "$tools/bin/mypy" --strict --python-version 3.11 --ignore-missing-imports \
             --cache-dir "$tools/cache" "$sources" || return 1
     done

@@ -1,6 +1,8 @@
+from datetime import timedelta
+
 start_all()
 machine.wait_for_unit("bulkhead-gateway.service")
-machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=120)
+machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=timedelta(minutes=2))
 backlog = (
     "curl -sf http://127.0.0.1:12345/metrics "
     "| grep '^bulkhead_waiting_records{.*destination=\"loki/logs\"' | grep -o '[0-9.]*$'"
@@ -15,15 +17,17 @@ with subtest("without a backend, records are accepted and kept in the WAL"):
     )
     accepted = int(machine.succeed(f"{sending} | jq .acked"))
     assert accepted > 100
-    machine.wait_until_succeeds(f"test $({backlog} | cut -d. -f1) -ge {accepted}", timeout=30)
+    machine.wait_until_succeeds(f"test $({backlog} | cut -d. -f1) -ge {accepted}", timeout=timedelta(seconds=30))
 
 with subtest("the backlog is kept while the backend responds with errors"):
     # The gateway is paused, because the backend would accept a retry before its fault is set.
     machine.succeed("systemctl kill --signal=STOP bulkhead-gateway", "systemctl start backends")
-    machine.wait_until_succeeds("curl -sf -X POST http://127.0.0.1:9999/fault -d '{\"status\":500}'", timeout=30)
+    machine.wait_until_succeeds(
+        "curl -sf -X POST http://127.0.0.1:9999/fault -d '{\"status\":500}'", timeout=timedelta(seconds=30)
+    )
     machine.succeed("systemctl kill --signal=CONT bulkhead-gateway")
     failed_requests = "curl -sf http://127.0.0.1:9999/report | jq -e '.doors.loki.faulted | length > 0'"
-    machine.wait_until_succeeds(failed_requests, timeout=120)
+    machine.wait_until_succeeds(failed_requests, timeout=timedelta(minutes=2))
     machine.succeed(f"test $({backlog} | cut -d. -f1) -ge {accepted}")
 
 with subtest("all records are delivered when the backend recovers"):

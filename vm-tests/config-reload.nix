@@ -1,4 +1,5 @@
-# The configuration is reloaded under load without a restart, and an invalid file is not applied.
+# The configuration is reloaded under load without a restart, an invalid file is not applied, and a change that needs
+# a restart gets one.
 {
   name = "config-reload";
   nodes.machine = {

@@ -1,6 +1,8 @@
+from datetime import timedelta
+
 start_all()
 machine.wait_for_unit("bulkhead-gateway.service")
-machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=120)
+machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=timedelta(minutes=2))
 machine.succeed("systemctl stop backends")
 
 
@@ -19,7 +21,7 @@ with subtest("senders are refused when the disk is full"):
 
 with subtest("records are accepted again when space is freed"):
     machine.succeed("rm /full")
-    machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=120)
+    machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=timedelta(minutes=2))
     send("after", 100, "--records 500")
     machine.succeed("jq -e '.acked > 0' /run/after.json")
 

@@ -1,3 +1,4 @@
+from datetime import timedelta
 import base64
 
 start_all()
@@ -7,7 +8,7 @@ for file in ("ca.pem", "edge.pem", "edge.key"):
     edge.succeed(f"mkdir -p /root/tls; echo {text} | base64 -d >/root/tls/{file}")
 for machine in (core, edge):
     machine.succeed("systemctl restart bulkhead-gateway")
-    machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=120)
+    machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=timedelta(minutes=2))
 
 
 def send(signal, port):

@@ -1,3 +1,5 @@
+from datetime import timedelta
+
 start_all()
 core.succeed("od -An -N32 -tx1 /dev/urandom | tr -d ' \\n' >/root/join", "systemctl restart bulkhead-gateway")
 north.wait_for_unit("bulkhead-gateway.service")
@@ -8,7 +10,9 @@ def invite(name):
 
 
 def wait_until_listed(name):
-    core.wait_until_succeeds(f"gateway edges | grep -E '^{name} +[^ ]+ +(ok|behind|failing) '", timeout=120)
+    core.wait_until_succeeds(
+        f"gateway edges | grep -E '^{name} +[^ ]+ +(ok|behind|failing) '", timeout=timedelta(minutes=2)
+    )
 
 
 with subtest("root lets a running box join, with a token from the core's credential"):

@@ -1,3 +1,5 @@
+from datetime import timedelta
+
 start_all()
 machine.wait_for_unit("bulkhead-probe.service")
 machine.wait_for_unit("bulkhead-gateway.service")
@@ -12,7 +14,9 @@ with subtest("the logs of pods are read when their directory appears"):
         f"mkdir -p {container} && chmod 750 /var/log/pods",
         f'umask 027; echo "$(date -u +%FT%T.%NZ) stdout F first order" >{container}/0.log',
     )
-    machine.wait_until_succeeds("test $(gateway logs pod=web-1 | grep -c 'first order') = 1", timeout=120)
+    machine.wait_until_succeeds(
+        "test $(gateway logs pod=web-1 | grep -c 'first order') = 1", timeout=timedelta(minutes=2)
+    )
     assert machine.succeed("systemctl show -P MainPID bulkhead-probe") == probe
 
 with subtest("the probe's command reads the service's configuration"):

@@ -3,7 +3,11 @@
   name = "log-rotation";
   nodes.machine = {
     imports = [ ./nodes/appliance.nix ];
-    services.bulkhead.probe.settings.logs.files.shop = [ "/var/log/shop.log*" ];
+    users.groups = { web = { }; mail = { }; };
+    services.bulkhead.probe = {
+      extraGroups = [ "web" ];
+      settings.logs.files.shop = [ "/var/log/shop.log*" "/var/log/web/*.log" "/var/log/mail/*.log" ];
+    };
   };
   testScript = builtins.readFile ./log-rotation.py;
 }

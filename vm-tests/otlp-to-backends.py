@@ -1,9 +1,10 @@
+from datetime import timedelta
 import json
 
 start_all()
 for machine in machines:
     machine.wait_for_unit("multi-user.target")
-gateway.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=120)
+gateway.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=timedelta(minutes=2))
 now = shop.succeed("date +%s").strip() + "000000000"
 resource = {"attributes": [{"key": "service.name", "value": {"stringValue": "shop"}}]}
 line = {"timeUnixNano": now, "body": {"stringValue": "bh:0000002a:000000000000 sold"}}
@@ -36,9 +37,13 @@ with subtest("the web UI is not reachable from another machine"):
 
 with subtest("each signal arrives at its backend"):
     gateway.wait_until_succeeds(
-        "curl -sf 'http://127.0.0.1:9999/missing?lane=loki&sender=42&upto=1' | jq -e '.missing == 0'", timeout=60
+        "curl -sf 'http://127.0.0.1:9999/missing?lane=loki&sender=42&upto=1' | jq -e '.missing == 0'",
+        timeout=timedelta(minutes=1),
     )
-    gateway.wait_until_succeeds("curl -sf http://127.0.0.1:9999/series | jq -e '.samples >= 1'", timeout=60)
     gateway.wait_until_succeeds(
-        "curl -sf http://127.0.0.1:9999/report | jq -e '.doors[\"otlp/grpc\"].records >= 1'", timeout=60
+        "curl -sf http://127.0.0.1:9999/series | jq -e '.samples >= 1'", timeout=timedelta(minutes=1)
+    )
+    gateway.wait_until_succeeds(
+        "curl -sf http://127.0.0.1:9999/report | jq -e '.doors[\"otlp/grpc\"].records >= 1'",
+        timeout=timedelta(minutes=1),
     )

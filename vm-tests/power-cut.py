@@ -1,8 +1,9 @@
+from datetime import timedelta
 import base64
 
 start_all()
 machine.wait_for_unit("bulkhead-gateway.service")
-machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=120)
+machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=timedelta(minutes=2))
 # The files that the system has created at its first boot must survive.
 machine.succeed("sync")
 
@@ -19,7 +20,7 @@ with subtest("after the power cut the gateway is ready, and all records are deli
     machine.crash()
     machine.start()
     machine.wait_for_unit("bulkhead-gateway.service")
-    machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=120)
+    machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=timedelta(minutes=2))
     machine.succeed(f"echo {ledger} | base64 -d >/run/ledger")
     output = machine.succeed(
         "loadgen verify --ledger /run/ledger --report http://127.0.0.1:9999 --wait 30 | jq -c '[.acked > 100, .lost]'"

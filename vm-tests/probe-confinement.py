@@ -1,6 +1,8 @@
+from datetime import timedelta
+
 start_all()
 machine.wait_for_unit("bulkhead-probe.service")
-machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=120)
+machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=timedelta(minutes=2))
 probe = machine.succeed("systemctl show -P MainPID bulkhead-probe").strip()
 gateway = machine.succeed("systemctl show -P MainPID bulkhead-gateway").strip()
 

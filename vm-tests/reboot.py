@@ -1,3 +1,4 @@
+from datetime import timedelta
 import base64
 
 RECORDS = 50
@@ -31,7 +32,7 @@ done
 
 def wait_until_ready():
     machine.wait_for_unit("bulkhead-probe.service")
-    machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=120)
+    machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=timedelta(minutes=2))
 
 
 def write_and_reboot(boot):
@@ -76,7 +77,7 @@ with subtest("every record of every source arrives once"):
         machine.wait_until_succeeds(
             f"curl -sf 'http://127.0.0.1:9999/missing?lane=loki&sender={sender}&upto={count}' "
             "| jq -e '., .missing == 0'",
-            timeout=120,
+            timeout=timedelta(minutes=2),
         )
     for boot in (0, 1):
         machine.succeed(f"loadgen verify --ledger /root/ledger-{boot} --report http://127.0.0.1:9999 --wait 30")

@@ -1,3 +1,5 @@
+from datetime import timedelta
+
 start_all()
 for machine in machines:
     machine.wait_for_unit("multi-user.target")
@@ -7,7 +9,9 @@ def sees(machine, names, own=None):
     """Waits until a member reports exactly these members, including itself."""
     alive = '[.peers[] | select(.state != "terminating" and .state != "dead")]'
     peers = f"{alive} | (map(.name) | sort) == {sorted(names)!r}".replace("'", '"')
-    machine.wait_until_succeeds(f"curl -sf http://127.0.0.1:12345/api/v0/web/cluster | jq -e '{peers}'", timeout=180)
+    machine.wait_until_succeeds(
+        f"curl -sf http://127.0.0.1:12345/api/v0/web/cluster | jq -e '{peers}'", timeout=timedelta(minutes=3)
+    )
 
 
 def owned(machine):

@@ -1,7 +1,9 @@
+from datetime import timedelta
+
 start_all()
 machine.wait_for_unit("bulkhead-gateway.service")
 state = "/var/lib/private/bulkhead"
-machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=120)
+machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=timedelta(minutes=2))
 
 for version in machine.succeed("ls /etc/golden").split():
     with subtest(f"the records that {version} acknowledged are delivered"):
@@ -14,7 +16,8 @@ for version in machine.succeed("ls /etc/golden").split():
         )
         # The stored lines are older than the week that Loki accepts by default.
         machine.wait_until_succeeds(
-            """curl -sf -d '{"loki":{"reject_old_samples":false}}' http://127.0.0.1:9999/settings""", timeout=60
+            """curl -sf -d '{"loki":{"reject_old_samples":false}}' http://127.0.0.1:9999/settings""",
+            timeout=timedelta(minutes=1),
         )
         machine.succeed("systemctl start bulkhead-gateway")
         for signal in ("logs", "traces"):

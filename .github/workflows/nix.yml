@@ -23,8 +23,6 @@ jobs:
       - uses: actions/checkout@v4
         with: { persist-credentials: false }
       - uses: cachix/install-nix-action@v31
-        # The Arm runners have no KVM. If Nix is told otherwise, it starts the VM tests, and qemu emulates the CPU.
-        with: { extra_nix_config: "system-features = nixos-test benchmark big-parallel kvm" }
       - name: Use the newest stable branch
         if: matrix.nixpkgs == 'stable'
         run: |

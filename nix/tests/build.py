@@ -17,7 +17,7 @@ from pathlib import Path
 
 from evaluator import Evaluator, Unavailable
 from host import ROOT
-from testkit.checks import Skipped, Test, expect, run_tests, wait_equal
+from testkit.checks import Test, expect, run_tests, wait_equal
 from testkit.net import Json
 from testkit.process import output, run
 from testkit.programs import Gateway, Sink
@@ -48,8 +48,7 @@ def build(nix: Evaluator, name: str, outputs: str = CHECKS) -> Path:
 
 def passes(nix: Evaluator, check: str) -> str:
     started = time.monotonic()
-    if build(nix, check).resolve().name.endswith("-skipped"):
-        raise Skipped("this machine has another version of the tool that this check of the flake runs")
+    build(nix, check)
     return f"{time.monotonic() - started:.0f} s"
 
 

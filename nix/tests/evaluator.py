@@ -1,7 +1,7 @@
-"""Runs Nix on the flake, with the real `lib` of nixpkgs and a stub of everything else.
+"""Runs Nix on the flake, with the real `lib` of nixpkgs and a stub of everything else, or with a whole nixpkgs.
 
 The store and the state are in a separate directory, so neither root nor a daemon is needed and /nix is not changed.
-Because the compiler and the libraries are those of this machine, this does not show a build with the real nixpkgs.
+Only the stub can build, with the compiler and the libraries of this machine.
 """
 
 import json
@@ -53,6 +53,8 @@ class Evaluator:
         self.work = TARGET / "nix" / name
         self.store = self.work / "store"
         self.nixpkgs = self.work / "nixpkgs"
+        # The directory of the real nixpkgs, if more than its library is available.
+        self.whole: Path | None = None
         self.work.mkdir(parents=True, exist_ok=True)
         self.variables = {key: str(self.work / directory) for key, directory in DIRECTORIES.items()}
         # By default Nix looks for remote builders by starting itself, which fails for a Nix that is only unpacked.
@@ -62,6 +64,7 @@ class Evaluator:
     def create_nixpkgs(self, binaries: Path | None) -> None:
         """Combines the stub, the real library and the description of this machine (see `Host` for `binaries`)."""
         library = self._library()
+        self.whole = library.parent if (library.parent / "nixos/lib").is_dir() else None
         shutil.rmtree(self.nixpkgs, ignore_errors=True)
         shutil.copytree(ROOT / "nix/tests/stub", self.nixpkgs)
         shutil.copytree(library, self.nixpkgs / "lib", ignore=shutil.ignore_patterns("tests"))
@@ -72,7 +75,7 @@ class Evaluator:
         self.variables["NIX_CONFIG"] += "\n" + "\n".join(host.sandbox_settings())
 
     def _library(self) -> Path:
-        source = Path(os.environ.get("NIXPKGS_LIB") or self.fetch_locked(ROOT / "flake.lock"))
+        source = Path(os.environ.get("NIXPKGS_LIB") or self.fetch_locked(ROOT / "flake.lock")).resolve()
         for library in (source / "lib", source):
             if (library / "trivial.nix").exists():
                 return library
@@ -95,8 +98,9 @@ class Evaluator:
         return ["env", *(f"{key}={value}" for key, value in self.variables.items()), self.program, *map(str, words)]
 
     def run(self, *words: object, cwd: Path = ROOT) -> str:
+        """Returns the standard output. A warning or a trace of the evaluation is an error."""
         result = subprocess.run(self.command(*words), cwd=cwd, text=True, capture_output=True)
-        if result.returncode:
+        if result.returncode or re.search(r"^(evaluation warning|trace):", result.stderr, re.M):
             raise NixError(result.stderr.strip())
         return result.stdout
 
@@ -104,13 +108,13 @@ class Evaluator:
         """Returns the arguments that replace an input of a flake with the stub."""
         return ["--override-input", name, f"path:{self.nixpkgs}", "--no-write-lock-file"]
 
-    def value(self, expression: str) -> Json:
-        """Evaluates an expression that may use `lib`, the flakes `nixpkgs` and `bulkhead`, and `bulkheadWith`."""
+    def value(self, expression: str, nixpkgs: Path | None = None) -> Json:
+        """Evaluates an expression that may use `lib` and the flakes `nixpkgs`, by default the stub, and `bulkhead`."""
+        directory = nixpkgs or self.nixpkgs
         scope = f"""
-            nixpkgs = (import {self.nixpkgs}/flake.nix).outputs {{ self = nixpkgs; }};
+            nixpkgs = (import {directory}/flake.nix).outputs {{ self = nixpkgs; }} // {{ outPath = "{directory}"; }};
             inherit (nixpkgs) lib;
-            bulkheadWith = nixpkgs: lib.fix (self: (import {ROOT}/flake.nix).outputs {{ inherit self nixpkgs; }});
-            bulkhead = bulkheadWith nixpkgs;
+            bulkhead = (import {ROOT}/flake.nix).outputs {{ inherit nixpkgs; self = bulkhead; }};
         """
         return json.loads(self.run("eval", "--impure", "--json", "--expr", f"let {scope} in {expression}"))
 
@@ -122,8 +126,14 @@ class Evaluator:
         """Returns the description of such a system (see stub/nixos/export.nix)."""
         return self.value(f"(import {self.nixpkgs}/nixos/export.nix {{ inherit lib; }} {system(settings)}).description")
 
+    def build_checks(self, settings: str) -> None:
+        """Runs what such a system checks when it is built."""
+        self.build(self.value(f"map (check: check.drvPath) {system(settings)}.config.system.checks"))
+
     def build(self, paths: list[str]) -> None:
-        self.run("build", "--no-link", *(f"{path}^*" if path.endswith(".drv") else path for path in paths))
+        outputs = [f"{path}^*" if path.endswith(".drv") else path for path in paths]
+        if outputs:
+            self.run("build", "--no-link", "--print-build-logs", *outputs)
 
     def plain(self, text: str) -> str:
         """Removes the hashes from store paths, so that the text is the same on every machine."""

@@ -4,7 +4,6 @@ In Nix's sandbox they are mounted below /host, so that a build finds no /usr/bin
 their paths, because the programs need them there. Unlike in nixpkgs, an undeclared header can therefore be included.
 """
 
-import re
 import shutil
 from pathlib import Path
 
@@ -88,7 +87,5 @@ class Host:
         for package, names in LIBRARIES.items():
             links[package] = {f"lib/pkgconfig/{name}.pc": f"{directory}/{name}.pc" for name in names.split()}
 
-        versions = dict.fromkeys(["rustc", "clippy", "rustfmt"], output("rustc", "--version").split()[1])
-        if shutil.which("helm"):
-            versions["kubernetes-helm"] = re.findall(r"[\d.]+", output("helm", "version", "--short"))[0]
+        versions = {"rustc": output("rustc", "--version").split()[1]}
         return {package: {"links": links[package], "version": versions.get(package, "0")} for package in links}

@@ -49,6 +49,7 @@ OPTIONS: list[tuple[str, str, list[str]]] = [
     ('gateway.credentials.a = "@"', "of-the-system", ["run/a => absolute", "~/a => absolute", "file:/a => absolute"]),
     ('gateway.environmentFile = "@"', "-/a.env", ["a.env => absolute", "~/a.env => absolute", "A=b => absolute"]),
     ("gateway.configFile = @", 'lib.mkIf false "/a"', ['"a.yaml" => not of type', '[ "/a" "/b" ] => not of type']),
+    ('probe.extraGroups = [ "@" ]', "60", ["ngnix => ngnix", "60x => 60x"]),
     ("probe.settings.@", "cpu.hz = 9", ["cpu.hx = 9 => hx", 'cpu.hz = "9x" => 9x', '"cpu.hz" = 9 => cpu.hz']),
     ("probe.settings.logs.files.a = @", '[ "DIR/*.log" ]',
         ['{ pahts = [ "DIR/a" ]; } => pahts', '[ "DIR/*.{log" ] => {log', '[ "a.log" ] => a.log']),
@@ -64,7 +65,7 @@ OPTIONS: list[tuple[str, str, list[str]]] = [
 
 DESCRIPTION = """with %s.config; {
     messages = warnings ++ map (it: it.message) (lib.filter (it: !it.assertion) assertions);
-    text = let file = environment.etc."bulkhead/%s.yaml".source; in (file.generated or file).content;
+    text = environment.etc."bulkhead/%s.yaml".source.content;
 }"""
 
 

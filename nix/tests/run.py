@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
 """Evaluates the flake and the modules, without compiling. With `--write` (`make nodes`), updates the generated files.
 
-Most tests need the library of nixpkgs, which Nix downloads unless NIXPKGS_LIB names a copy. Without it, the files are
-parsed, the source and the committed units are checked, and the other tests are reported as skipped.
+Most tests need the library of nixpkgs, and some need all of it. Nix downloads it unless NIXPKGS_LIB names a copy.
+Without it, the files are parsed, the source and the committed units are checked, and the other tests are reported as
+skipped.
 """
 
 import json
@@ -14,6 +15,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import tomllib
 import unittest
 
 import mistakes
@@ -24,6 +26,7 @@ from evaluator import TARGET, Evaluator, NixError, Unavailable, system
 from host import ROOT
 from testkit.net import free_address
 from testkit.schema import receiver_addresses
+from whole import WholeNixpkgs
 
 BINARIES = pathlib.Path(os.environ.get("BULKHEAD_BIN_DIR", TARGET / "ci")).resolve()
 # The maximum scores of `systemd-analyze security`. The remaining exposure is what each service needs to work.
@@ -41,6 +44,8 @@ except Unavailable as reason:
 
 with_nix = unittest.skipUnless(NIX, MISSING)
 with_lib = unittest.skipIf(MISSING, MISSING)
+ONLY_LIB = "NIXPKGS_LIB names only the library, and not a whole nixpkgs"
+with_whole = unittest.skipUnless(NIX and NIX.whole, MISSING or ONLY_LIB)
 
 
 class Source(unittest.TestCase):
@@ -148,47 +153,109 @@ class Units(unittest.TestCase):
         print(f"exposure: {verified}")
 
 
-@with_lib
-class Flake(unittest.TestCase):
-    def test_every_output_evaluates_for_both_architectures(self):
-        NIX.run("flake", "check", "--no-build", "--all-systems", *NIX.with_stub())
+@with_whole
+class Whole(unittest.TestCase):
+    maxDiff = None
+
+    def setUp(self):
+        self.nixpkgs = WholeNixpkgs(NIX, NIX.whole)
+
+    def test_the_flake_passes_without_a_warning(self):
+        self.nixpkgs.check_flake()
+
+    def test_the_promised_outputs_exist_and_evaluate_for_arm(self):
         promised = {
             "packages": "default gateway gateway-image gateway-pgo loadgen loadgen-image options probe probe-image",
-            "checks": "bulkhead-gateway bulkhead-loadgen bulkhead-probe chart docs format lint tests vm-smoke",
+            "checks": "bulkhead-gateway bulkhead-loadgen bulkhead-probe contents tests vm-smoke",
+            "devShells": "default",
         }
-        for output, names in promised.items():
-            found = NIX.value(f"lib.mapAttrs (_: lib.attrNames) bulkhead.{output}")
-            for machine in ("x86_64-linux", "aarch64-linux"):
-                self.assertLessEqual(set(names.split()), set(found[machine]))
+        paths = [
+            f"bulkhead.{kind}.aarch64-linux.{name}.drvPath" for kind in promised for name in promised[kind].split()
+        ]
+        self.assertEqual(len(self.nixpkgs.value(f"[ {' '.join(paths)} ]")), len(paths))
 
+    def test_everything_is_compiled_and_linted_with_the_rust_of_the_project(self):
+        outputs = "packages.x86_64-linux.gateway packages.x86_64-linux.gateway-pgo devShells.x86_64-linux.default"
+        names = outputs.split() + [f"checks.x86_64-linux.{name}" for name in ("format", "lint", "docs", "chart")]
+        listed = " ".join(f"bulkhead.{name}" for name in names)
+        inputs = self.nixpkgs.value(f"map (it: map (input: input.name or input) it.nativeBuildInputs) [ {listed} ]")
+        tools = dict(zip((name.rpartition(".")[2] for name in names), map(" ".join, inputs), strict=True))
+
+        rust = re.escape(tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["rust-version"])
+        for name in tools.keys() - {"chart"}:
+            self.assertRegex(tools[name], rf"rustc-wrapper-{rust}\.", name)
+            self.assertNotRegex(tools[name], rf"(rustc-wrapper|rustfmt|clippy)-(?!{rust}\.)", name)
+        for name, tool in {
+            "format": "rustfmt-",
+            "lint": "clippy-",
+            "chart": "helm-4.",
+            "default": "nodejs-26.",
+        }.items():
+            self.assertIn(tool, tools[name])
+
+    def test_the_stub_has_the_units_of_nixos(self):
+        real, stub = self.nixpkgs.nodes()
+        self.assertGreater(len(real), 100)
+        for key in sorted(real.keys() | stub.keys()):
+            self.assertEqual(stub.get(key), real.get(key), key)
+
+    def test_no_scenario_needs_kvm(self):
+        self.assertNotIn("kvm", self.nixpkgs.value("bulkhead.checks.x86_64-linux.vm-smoke.requiredSystemFeatures"))
+
+    def test_a_cross_compiled_system_uses_the_tools_of_the_builder(self):
+        settings = """{
+            nixpkgs = { buildPlatform = "x86_64-linux"; hostPlatform = "aarch64-linux"; };
+            services.bulkhead.enable = true;
+        }"""
+        clang, expected, checks = self.nixpkgs.of_system(
+            settings,
+            """[
+                config.services.bulkhead.probe.package.bpfVariables.CLANG
+                "${pkgs.buildPackages.llvmPackages.clang-unwrapped}/bin/clang"
+                (map (it: it.buildCommand) (lib.filter (it: lib.hasPrefix "bulkhead-" it.name) config.system.checks))
+            ]""",
+        )
+        self.assertEqual(clang, expected)
+        self.assertEqual(["/bin/qemu-aarch64 " in check for check in checks], [True, True])
+
+    def test_the_modules_work_with_other_modules(self):
+        settings = """{ config, ... }: {
+            services.nginx.enable = true;
+            boot.kernel.sysctl."kernel.perf_event_paranoid" = lib.mkDefault 1;
+            services.bulkhead = {
+                enable = true;
+                probe.extraGroups = [ config.services.nginx.group ];
+                gateway.openFirewall = if config.networking.firewall.enable then [ "wg0" ] else false;
+                gateway.settings.http.listen = "0.0.0.0:8080";
+            };
+        }"""
+        ports, everywhere, paranoid, messages, probe, gateway = self.nixpkgs.of_system(
+            settings,
+            """with config; [
+                networking.firewall.interfaces.wg0.allowedTCPPorts
+                networking.firewall.allowedTCPPorts
+                boot.kernel.sysctl."kernel.perf_event_paranoid"
+                (map (it: it.message) (lib.filter (it: !it.assertion) assertions))
+                systemd.units."bulkhead-probe.service".text
+                systemd.units."bulkhead-gateway.service".text
+            ]""",
+        )
+        self.assertEqual((ports, everywhere, paranoid), ([8080], [], 1))
+        self.assertNotIn("bulkhead", "".join(messages))
+        self.assertIn("SupplementaryGroups=nginx\n", probe)
+        self.assertIn("X-StopIfChanged=false\n", gateway)
+
+
+@with_lib
+class Flake(unittest.TestCase):
     def test_the_quick_gateway_has_the_profile_of_make_run(self):
         self.assertEqual(NIX.value("bulkhead.packages.x86_64-linux.gateway-quick.cargoBuildType"), "quick")
-
-    def test_a_cross_compiled_probe_uses_the_clang_of_the_builder(self):
-        found, expected = NIX.value("""let
-            builder = nixpkgs.legacyPackages.x86_64-linux;
-            probe = bulkhead.packages.aarch64-linux.probe.override { buildPackages = builder; };
-          in [ probe.bpfVariables.CLANG "${builder.llvmPackages.clang-unwrapped}/bin/clang" ]""")
-        self.assertEqual(found, expected)
 
     def test_nix_builds_from_the_listed_files(self):
         for attribute, purpose in {"bulkhead-gateway": "programs", "tests": "checks"}.items():
             source = pathlib.Path(NIX.run("eval", "--raw", *NIX.with_stub(), f".#checks.x86_64-linux.{attribute}.src"))
             found = {str(path.relative_to(source)) for path in source.rglob("*") if path.is_file()}
             self.assertEqual(found, sources.listed(purpose))
-
-    def test_a_linter_runs_only_in_the_version_of_the_project(self):
-        def skipped(version):
-            names = NIX.value(f"""let
-                pkgs = nixpkgs.legacyPackages.x86_64-linux;
-                tools = lib.genAttrs [ "rustc" "clippy" "rustfmt" "kubernetes-helm" ] (
-                  name: pkgs.${{name}} // {{ version = {version}; }});
-                flake = bulkheadWith {{ inherit lib; legacyPackages.x86_64-linux = pkgs // tools; }};
-              in map (name: flake.checks.x86_64-linux.${{name}}.name) [ "format" "lint" "docs" "chart" "tests" ]""")
-            return [name.split("-")[1] for name in names if name.endswith("-skipped")]
-
-        self.assertEqual(skipped('"99.0.0"'), ["format", "lint", "docs", "chart"])
-        self.assertEqual(skipped('(lib.importTOML ./Cargo.toml).workspace.metadata.toolchain + ".1"'), ["chart"])
 
     def test_every_example_gives_valid_configurations(self):
         NIX.run("build", "--no-link", *NIX.with_stub(), f".#checks.{platform.machine()}-linux.modules")
@@ -222,11 +289,11 @@ class Flake(unittest.TestCase):
             describe = """builtins.mapAttrs (_: { config, ... }: with config.networking; {
                 inherit hostName;
                 ports = [ firewall.allowedUDPPorts firewall.allowedTCPPorts ];
-                file = config.services.bulkhead.gateway.configFile.drvPath;
+                checks = map (check: check.drvPath) config.system.checks;
             })"""
             arguments = ["eval", "--json", *inputs, ".#nixosConfigurations", "--apply", describe]
             found = json.loads(NIX.run(*arguments, cwd=directory))
-            NIX.build([machine["file"] for machine in found.values()])
+            NIX.build([check for machine in found.values() for check in machine["checks"]])
             return {machine["hostName"]: machine["ports"] for machine in found.values()}
 
         boxes = {name: [[], []] for name in ("box-1", "box-2", "shop")}
@@ -325,9 +392,55 @@ class Modules(unittest.TestCase):
         self.refused("{ services.bulkhead.probe = { enable = true; settings.cpu.hz = 5000; }; }", "is not of type")
 
     def test_invalid_settings_fail_the_build(self):
-        settings = '{ services.bulkhead.gateway = { enable = true; settings.send.loki.x.ulr = "http://a"; }; }'
-        derivation = NIX.option(settings, "gateway.configFile.drvPath")
-        self.assertRaisesRegex(NixError, "did you mean `url`", NIX.build, [derivation])
+        file = """builtins.toFile "gateway.yaml" "send: { loki: { x: { ulr: 'http://a' } } }\""""
+        for line, message in {
+            'gateway.settings.send.loki.x.ulr = "http://a"': "did you mean `url`",
+            f"gateway.configFile = {file}": "did you mean `url`",
+            f"gateway.configFile = {ROOT}/packaging/deb/probe.yaml": "unknown key",
+            'gateway.logLevel = "dbug"': "dbug",
+            'gateway.extraFlags = [ "--set" "storage.max=lots" ]': "lots",
+            'gateway.extraFlags = [ "--log-fromat=text" ]': "--log-fromat",
+            "probe.settings.cpu.hx = 9": "hx",
+            'probe.extraFlags = [ "--hx=9" ]': "--hx",
+        }.items():
+            settings = f"{{ services.bulkhead = {{ enable = true; {line}; %s }}; }}"
+            self.assertRaisesRegex(NixError, message, NIX.build_checks, settings % "")
+            NIX.build_checks(settings % f"{line.split('.')[0]}.checkConfig = false;")
+
+    def test_a_file_with_variables_is_checked_with_their_stand_ins(self):
+        settings = """{
+            systemd.services.bulkhead-gateway.environment.NODE = "a";
+            services.bulkhead.gateway = {
+                enable = true;
+                environmentFile = "/run/secrets/bulkhead.env";
+                configFile = builtins.toFile "gateway.yaml" ''
+                    node:
+                      name: ''${NODE}
+                    receive: { otlp: {} }
+                    send:
+                      loki:
+                        logs:
+                          %s: ''${LOKI}
+                '';
+                %s
+            };
+        }"""
+        stand_in = 'checkEnvironment.LOKI = "http://a/loki/api/v1/push";'
+        NIX.build_checks(settings % ("url", stand_in))
+        self.assertRaisesRegex(NixError, "(?s)LOKI.*checkEnvironment", NIX.build_checks, settings % ("url", ""))
+        self.assertRaisesRegex(NixError, "did you mean `url`", NIX.build_checks, settings % ("ulr", stand_in))
+
+    def test_flags_reach_the_programs_unchanged(self):
+        settings = """{ services.bulkhead = {
+            enable = true;
+            gateway.extraFlags = [ "--log-level" "debug" "--set=usage.currency=$ %n" ];
+            probe = { extraFlags = [ "--hz=9" ]; settings.groups = [ "60" ]; };
+        }; }"""
+        units = NIX.module(settings)["units"]
+        flags = ' "--log-level" "debug" "--set=usage.currency=$$ %%n"\n'
+        self.assertEqual(units["bulkhead-gateway.service"].count(flags), 2)
+        self.assertRegex(units["bulkhead-probe.service"], '(?s)ExecStart=.* "--hz=9"\n.*SupplementaryGroups=60\n')
+        NIX.build_checks(settings)
 
     def test_each_signal_has_its_own_default_retention(self):
         name = "gateway.settings.storage.retain"
@@ -388,18 +501,13 @@ class Modules(unittest.TestCase):
     def test_the_check_passes_with_a_warning_for_a_misspelled_null(self):
         for key in ("journal", "jornal"):
             settings = f"{{ services.bulkhead = {{ enable = true; gateway.settings.logs.{key} = null; }}; }}"
-            inputs = "{ inherit buildCommand; generated = generated.content; withNulls = withNulls.content; }"
-            files = NIX.value(f"with {system(settings)}.config.services.bulkhead.gateway.configFile; {inputs}")
-            directory = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
-            for name, text in files.items():
-                (directory / name).write_text(text)
-            variables = {name: name for name in (*files, "out")} | {"PATH": f"{BINARIES}:{os.environ['PATH']}"}
-            log = subprocess.check_output(
-                ["bash", "-e", "buildCommand"], cwd=directory, env=variables, stderr=subprocess.STDOUT, text=True
-            )
+            checks = f"{system(settings)}.config.system.checks"
+            check = NIX.value(f'(lib.findFirst (it: lib.hasInfix "gateway" it.name) null {checks}).drvPath')
+            NIX.build([check])
+            log = NIX.run("log", check)
             found = re.findall(r"^(?:error|warning)\b.*", log, re.M)
             self.assertEqual(["`logs.jornal`" in line for line in found], [True] if key == "jornal" else [], log)
-            self.assertNotIn("null", (directory / "out").read_text())
+            self.assertNotIn("null", NIX.option(settings, "gateway.configFile.content"))
 
     def test_a_core_gets_a_tcp_port_only_if_it_is_set_and_a_capability_only_below_1024(self):
         settings = """{ services.bulkhead.gateway = {
@@ -433,7 +541,7 @@ class Modules(unittest.TestCase):
             };
         }"""
         self.assertEqual(NIX.module(settings)["refused"], [])
-        NIX.build([NIX.option(settings, "gateway.configFile.drvPath")])
+        NIX.build_checks(settings)
 
     def test_settings_beside_a_configuration_file_are_refused_unless_the_unit_needs_them(self):
         settings = '{ services.bulkhead = { enable = true; gateway = { configFile = "/etc/own.yaml"; %s }; }; }'
@@ -477,10 +585,9 @@ class Modules(unittest.TestCase):
         self.assertIn("LoadCredential=loki:/run/secrets/loki", unit)
 
     def test_a_probe_without_sampling_has_no_capabilities(self):
-        unit = self.unit(
-            "{ services.bulkhead.probe = { enable = true; settings.cpu.enabled = false; }; }", "bulkhead-probe.service"
-        )
-        self.assertIn("CapabilityBoundingSet=", unit)
+        output = NIX.module("{ services.bulkhead.probe = { enable = true; settings.cpu.enabled = false; }; }")
+        self.assertIn("CapabilityBoundingSet=\n", output["units"]["bulkhead-probe.service"])
+        self.assertEqual(output["sysctl"], {})
 
 
 @with_lib
@@ -517,7 +624,8 @@ if __name__ == "__main__":
     if NIX:
         NIX.run("store", "gc")
     for reason in sorted({reason for _, reason in result.skipped}):
-        print(f"SKIP {'evaluation of the flake' if NIX and reason == MISSING else 'nix'}: {reason}")
+        name = "evaluation of the flake" if NIX and reason in (MISSING, ONLY_LIB) else "nix"
+        print(f"SKIP {name}: {reason}")
     failed = len(result.failures) + len(result.errors)
     passed = result.testsRun - failed - len(result.skipped)
     print(f"test result: {'FAILED' if failed else 'ok'}. {passed} passed; {failed} failed")

@@ -108,7 +108,7 @@ class Container(Guest):
             cwd="/",
         )
 
-    def execute(self, command, timeout=TIMEOUT_S):
+    def execute(self, command, timeout=None):
         """Returns the exit code and the standard output."""
         self.start()
         result = self._inside(f"cd; set -euo pipefail; {command}")

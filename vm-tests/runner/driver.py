@@ -16,10 +16,12 @@ import subprocess
 import sys
 import threading
 import time
+from datetime import timedelta
 
 GREETING = b"Spawning backdoor root shell..."
 BOOT_MAX_S = 300
 TIMEOUT_S = 900
+TIMEOUT = timedelta(seconds=TIMEOUT_S)
 # no_timer_check is needed because the kernel considers the emulated timer broken if it is late on a busy machine.
 KERNEL_LINE = (
     "root=/dev/nvme0n1 rootfstype=ext4 rw quiet panic=-1 net.ifnames=0 mitigations=off "
@@ -38,10 +40,10 @@ def report(text, node="", start=time.monotonic()):
 class Guest:
     """The interface of a node for scripts; subclasses start it and run its commands."""
 
-    def succeed(self, *commands, timeout=TIMEOUT_S):
+    def succeed(self, *commands, timeout=TIMEOUT):
         return "".join(self._expect(command, True, timeout) for command in commands)
 
-    def fail(self, *commands, timeout=TIMEOUT_S):
+    def fail(self, *commands, timeout=TIMEOUT):
         return "".join(self._expect(command, False, timeout) for command in commands)
 
     def _expect(self, command, success, timeout):
@@ -55,27 +57,27 @@ class Guest:
             )
         return output
 
-    def wait_until_succeeds(self, command, timeout=TIMEOUT_S):
+    def wait_until_succeeds(self, command, timeout=TIMEOUT):
         return self._until(command, True, timeout)
 
-    def wait_until_fails(self, command, timeout=TIMEOUT_S):
+    def wait_until_fails(self, command, timeout=TIMEOUT):
         return self._until(command, False, timeout)
 
     def _until(self, command, success, timeout):
         report(f"waiting until this {'succeeds' if success else 'fails'}: {command}", self.name)
-        end = time.monotonic() + timeout
+        end = time.monotonic() + timeout.total_seconds()
         while True:
             code, output = self.execute(command, timeout)
             if (code == 0) == success:
                 return output
             if time.monotonic() > end:
                 raise Failed(
-                    f"on {self.name}, `{command}` still exits with {code} after {timeout} s; "
+                    f"on {self.name}, `{command}` still exits with {code} after {timeout}; "
                     f"it printed:\n{output[-2000:]}"
                 )
             time.sleep(0.5)
 
-    def wait_for_unit(self, unit, timeout=TIMEOUT_S):
+    def wait_for_unit(self, unit, timeout=TIMEOUT):
         try:
             self.wait_until_succeeds(
                 f"state=$(systemctl show -P ActiveState {unit}); [ $state = active ] || [ $state = failed ]", timeout
@@ -221,12 +223,13 @@ class Machine(Guest):
         line, self.rest = self.rest.split(b"\n", 1)
         return line
 
-    def execute(self, command, timeout=TIMEOUT_S):
+    def execute(self, command, timeout=TIMEOUT):
         """Returns the exit code and the standard output."""
         self._connect()
         whole = shlex.quote("set -euo pipefail; " + command)
-        self.shell.sendall(f"timeout {timeout} bash -c {whole} | (base64 -w 0; echo)\n".encode())
-        output = base64.b64decode(self._line(timeout + 60)).decode(errors="replace")
+        seconds = timeout.total_seconds()
+        self.shell.sendall(f"timeout {seconds} bash -c {whole} | (base64 -w 0; echo)\n".encode())
+        output = base64.b64decode(self._line(seconds + 60)).decode(errors="replace")
         self.shell.sendall(b"echo ${PIPESTATUS[0]}\n")
         return int(self._line(60)), output
 

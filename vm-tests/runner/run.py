@@ -50,7 +50,7 @@ def scenario(name, architecture, work, kernel, stripped, light, keep):
         for machine in machines:
             if machine.process and machine.has_shell:
                 journal = machine.execute(
-                    "journalctl -b --no-pager -o short-monotonic -n 60 -u 'bulkhead-*' -u backends 2>&1 || true", 60
+                    "journalctl -b --no-pager -o short-monotonic -n 60 -u 'bulkhead-*' -u backends 2>&1 || true"
                 )[1]
                 print(f"-- journal of {machine.name}\n{journal}", file=sys.stderr)
         raise

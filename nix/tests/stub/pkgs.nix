@@ -1,6 +1,5 @@
-# Stubs of the packages that the flake uses. They are built with this machine's tools, which ../host.py lists.
-#
-# Nothing checks that a name in this file exists in nixpkgs, so look it up before you add it.
+# Stubs of the packages that the programs, the checks and the modules use. They are built with this machine's tools,
+# which ../host.py lists.
 { lib, system }:
 self:
 let
@@ -74,10 +73,7 @@ let
     generate = name: value: writeText name "%YAML 1.1\n---\n${builtins.toJSON value}\n";
   };
 in
-lib.genAttrs [
-  "bpftools" "curl" "installShellFiles" "iproute2" "jq" "libbpf" "nixfmt-tree" "nodejs" "rust-analyzer" "snappy"
-  "systemd" "util-linux"
-] otherPackage
+lib.genAttrs [ "curl" "installShellFiles" "iproute2" "jq" "libbpf" "snappy" "systemd" "util-linux" ] otherPackage
 // hostPackages
 // {
   inherit lib runCommand writeText;
@@ -91,17 +87,6 @@ lib.genAttrs [
   rustc = hostPackages.rustc // { inherit (self) llvmPackages; };
   rustPlatform = { inherit buildRustPackage; };
   llvmPackages = { clang-unwrapped = hostPackages.clang; inherit (hostPackages) llvm; };
-  dockerTools = {
-    streamLayeredImage = image: writeText "${image.name}-image.json" (builtins.toJSON image);
-    caCertificates = otherPackage "ca-certificates";
-    fakeNss = otherPackage "fake-nss";
-  };
   formats.yaml = { }: yaml;
-  mkShell = arguments: runCommand "shell" arguments "touch $out";
-  nixosOptionsDoc = { options, ... }: {
-    optionsCommonMark = writeText "options.md" (
-      lib.concatMapStrings (option: "${option.name}\n") (lib.optionAttrSetToDocList options)
-    );
-  };
-  testers.runNixOSTest = import ./nixos/test.nix { inherit lib; pkgs = self; };
+  testers.runNixOSTest = import ./nixos/test.nix { inherit lib; };
 }

@@ -9,6 +9,7 @@ use super::glob::{LevelSet, Levels};
 use super::identity::{FileLocation, modified_ns};
 use super::names::{container_log, file_name, has_other_compression, join};
 use super::options::{DOCKER, PODS, PODS_ROOT, SetOptions};
+use super::permission;
 use super::safe_open::{OpenResult, Refusal, Root, reject_reason};
 use super::shares::{Access, Shares, is_hang};
 use crate::container_mounts::ContainerRoot;
@@ -332,6 +333,15 @@ impl LogRoot {
         )
     }
 
+    fn permission_advice(&self, path: &[u8]) -> String {
+        let absolute = self.absolute(path);
+        let access = match &self.root {
+            Some(root) => root.access(path),
+            None => self.shares.of(&absolute).unwrap_or_else(|| self.opening.clone()),
+        };
+        access.run(move || permission::remedy(&absolute)).unwrap_or_else(|_| permission::GENERAL_REMEDY.into())
+    }
+
     /// Returns advice for the operator about a refused path.
     pub(super) fn remedy(&self, path: &[u8], why: Refusal) -> String {
         match why {
@@ -359,7 +369,7 @@ impl LogRoot {
             Refusal::Compression => {
                 "only gzip compression is supported; rotate with gzip, or exclude these files from the pattern".into()
             }
-            Refusal::Denied => "grant read permission to the probe's user or one of its groups".into(),
+            Refusal::Denied => self.permission_advice(path),
             Refusal::Fifo | Refusal::Socket | Refusal::Device | Refusal::Directory => {
                 format!("narrow the pattern, or {}", self.exclusion_advice())
             }

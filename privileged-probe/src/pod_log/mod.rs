@@ -26,6 +26,7 @@ mod names;
 mod now;
 mod open_files;
 mod options;
+mod permission;
 mod positions;
 mod safe_open;
 mod sent_tails;

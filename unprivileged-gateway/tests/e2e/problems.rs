@@ -204,6 +204,7 @@ async fn files_that_are_not_read_are_listed_until_they_are_mended() {
         let _probe = probe.start();
         let skipped = wait_for_problem(&setup, "file_skipped", "app/secret.log");
         assert!(skipped["count"] == 1 && skipped["cost"]["amount"] == 14, "{skipped}");
+        assert!(skipped.to_string().contains("has the group root (0) and the mode 0600"), "{skipped}");
         wait_for_problem(&setup, "source_inactive", "logs.files.forgotten");
         wait_for_problem(&setup, "pattern_unmatched", "late/*.log");
         assert_eq!(all(&setup).len(), 3, "{:?}", all(&setup));

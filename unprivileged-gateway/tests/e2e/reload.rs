@@ -162,3 +162,30 @@ async fn an_address_in_use_fails_the_whole_reload() {
     let sent = Load::new(&setup, Protocol::Grpc, Kind::Logs).records(1_000).send().await;
     sent.assert_complete_and_once(&sink);
 }
+
+#[test]
+fn a_service_manager_is_asked_for_a_restart_only_if_a_valid_change_needs_one() {
+    let mut setup = Setup { extra: "local_view: {}\n".into(), ..Setup::default() };
+    let _gateway = setup.start();
+    let marker = setup.scratch.path().join("restart");
+    let reload = |setup: &Setup| {
+        let flag = format!("--restart-marker={}", marker.display());
+        (setup.run(&["reload", "--log-level=debug", &flag]).status.code(), std::fs::remove_file(&marker).is_ok())
+    };
+
+    setup.extra = "local_view: {}\nusage: { price_per_gb: 1 }\n".into();
+    assert_eq!(reload(&setup), (Some(0), false));
+    setup.extra = "local_view: { windw: 1m }\n".into();
+    assert_eq!(reload(&setup), (Some(78), false));
+    // Only the running gateway notices the missing file.
+    setup.extra = "local_view: { window: 1m }\n".into();
+    setup.send = "loki: { a: { url: 'http://127.0.0.1:1', auth: { bearer_file: /missing } } }".into();
+    assert_eq!(reload(&setup), (Some(78), false));
+    setup.send.clear();
+    assert_eq!(reload(&setup), (Some(0), true));
+
+    setup.extra = "local_view: {}\n".into();
+    assert_eq!(reload(&setup), (Some(0), false));
+    setup.http = Setup::default().http;
+    assert_eq!(reload(&setup), (Some(0), true));
+}

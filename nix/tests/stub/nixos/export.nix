@@ -40,6 +40,7 @@ let
     users = lib.mapAttrs (_: user: user.group) config.users.users;
     inherit (config.boot.kernel) sysctl;
     firewall = { inherit (config.networking.firewall) allowedTCPPorts allowedUDPPorts; };
+    checks = map toString config.system.checks;
     packages = map toString config.environment.systemPackages;
     memory = config.virtualisation.memorySize or null;
     refused = map (a: a.message) (lib.filter (a: !a.assertion) config.assertions);

@@ -50,7 +50,7 @@ in
         environment = option (types.attrsOf types.str) { };
         path = option (types.listOf types.package) [ ];
         reloadTriggers = option (types.listOf types.unspecified) [ ];
-        restartTriggers = option (types.listOf types.unspecified) [ ];
+        stopIfChanged = option types.bool true;
         serviceConfig = section;
       };
     })) { };
@@ -64,12 +64,15 @@ in
       options.isSystemUser = option types.bool false;
       options.group = option types.str "";
     })) { };
-    users.groups = option (types.attrsOf (types.submodule { })) { };
+    users.groups = option (types.attrsOf (types.submodule (
+      { name, ... }: { options.name = option types.str name; }
+    ))) { };
     networking.hostName = option types.str "nixos";
     networking.firewall = {
       enable = option types.bool true;
       allowedTCPPorts = ports;
       allowedUDPPorts = ports;
+      interfaces = option (types.attrsOf types.anything) { };
     };
     environment.systemPackages = option (types.listOf types.package) [ ];
     environment.etc = option (types.attrsOf (types.submodule (
@@ -83,6 +86,7 @@ in
       }
     ))) { };
     boot.kernel.sysctl = option (types.attrsOf types.anything) { };
+    system.checks = option (types.listOf types.package) [ ];
     system.stateVersion = option types.str "";
     services.getty.autologinUser = option (types.nullOr types.str) null;
   };

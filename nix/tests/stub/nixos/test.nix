@@ -1,6 +1,6 @@
-# A stub of testers.runNixOSTest that evaluates every node. Building it fails, because it cannot boot them.
-{ lib, pkgs }:
-{ imports, node, defaults, skipTypeCheck }:
+# A stub of testers.runNixOSTest that only describes the nodes, for `make vm`.
+{ lib }:
+{ imports, node, defaults, ... }:
 let
   test = lib.mergeAttrsList (map import imports);
   evaluate =
@@ -11,15 +11,10 @@ let
       modules = [
         module
         defaults
-        (import ./read-only-packages.nix pkgs)
         ./virtualisation/qemu-vm.nix
         { networking.hostName = lib.mkDefault name; }
       ];
     };
   nodes = lib.mapAttrs (_: import ./export.nix { inherit lib; }) (lib.mapAttrs evaluate test.nodes);
 in
-pkgs.runCommand "vm-test-run-${test.name}" {
-  inherit (test) testScript;
-  nodes = builtins.toJSON (lib.mapAttrs (_: n: n.description) nodes);
-} "echo this stub cannot boot the nodes: use make vm >&2; exit 1"
-// { inherit nodes; }
+{ inherit nodes; }

@@ -90,8 +90,10 @@ pub fn main(before_serving: fn()) -> ExitCode {
             Ok(loaded) => exit_code(commands::top::run(&loaded.config, refresh, &mut io::stdout(), &mut stderr())),
             Err(code) => code,
         },
-        Invocation::Reload { request } => match locate(&request) {
-            Ok(loaded) => exit_code(commands::reload::run(&loaded.config, &mut stdout(), &mut stderr())),
+        Invocation::Reload { request, marker } => match locate(&request) {
+            Ok(loaded) => {
+                exit_code(commands::reload::run(&loaded.config, marker.as_deref(), &mut stdout(), &mut stderr()))
+            }
             Err(code) => code,
         },
         Invocation::LogLevel { request, level } => match locate(&request) {

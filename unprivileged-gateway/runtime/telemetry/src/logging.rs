@@ -151,6 +151,11 @@ pub fn last_lines() -> String {
     RECENT_LINES.lock().text()
 }
 
+/// Returns the error that [`start`] would return for this filter.
+pub fn check_filter(text: &str) -> Result<(), FilterError> {
+    parse_filter(text).map(drop)
+}
+
 fn parse_filter(text: &str) -> Result<EnvFilter, FilterError> {
     let invalid = |problem| FilterError::Invalid { text: text.to_owned(), problem };
     if text.trim().is_empty() {

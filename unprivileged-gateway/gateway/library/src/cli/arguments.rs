@@ -6,6 +6,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use model::labels::Labels;
 use std::path::PathBuf;
 use std::time::Duration;
+use telemetry::logging::check_filter;
 
 /// The minimum refresh interval of `gateway top`.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -21,6 +22,26 @@ pub(super) struct RunArgs {
     /// [default: info].
     #[arg(long, value_name = "LEVEL", env = "BULKHEAD_LOG_LEVEL", hide_env_values = true)]
     pub(super) log_level: Option<String>,
+}
+
+// These flags of `run` are only validated, so that a service can give the same flags to `run`, `check` and `reload`.
+#[derive(Args)]
+struct RunOnlyArgs {
+    #[arg(long, hide = true, env = "BULKHEAD_LOG_FORMAT", hide_env_values = true)]
+    log_format: Option<LogFormat>,
+    #[arg(long, hide = true, env = "BULKHEAD_LOG_LEVEL", hide_env_values = true, value_parser = check_filter)]
+    log_level: Option<()>,
+}
+
+#[derive(Args)]
+pub(super) struct ReloadArgs {
+    #[command(flatten)]
+    pub(super) config: ConfigArgs,
+    /// Create FILE, for a service manager, if a change needs a restart or the gateway cannot be asked.
+    #[arg(long, value_name = "FILE", env = "BULKHEAD_RESTART_MARKER", hide_env_values = true)]
+    pub(super) restart_marker: Option<PathBuf>,
+    #[command(flatten)]
+    run_only: RunOnlyArgs,
 }
 
 #[derive(Args)]
@@ -73,6 +94,8 @@ pub(super) struct CheckArgs {
     /// Output format.
     #[arg(long, value_name = "FORMAT", env = "BULKHEAD_FORMAT", hide_env_values = true, default_value = "text")]
     pub(super) format: Format,
+    #[command(flatten)]
+    run_only: RunOnlyArgs,
 }
 
 #[derive(Args)]

@@ -108,6 +108,7 @@ pub enum Invocation {
     },
     Reload {
         request: Request,
+        marker: Option<PathBuf>,
     },
     Query {
         request: Request,
@@ -258,7 +259,7 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocation, cla
             },
         },
         CliCommand::Leave(args) => Invocation::Leave { request: request(args.config) },
-        CliCommand::Reload(args) => Invocation::Reload { request: request(args.config) },
+        CliCommand::Reload(args) => Invocation::Reload { request: request(args.config), marker: args.restart_marker },
         CliCommand::LogLevel(args) => Invocation::LogLevel { request: request(args.config), level: args.level },
         CliCommand::Support(args) => Invocation::Support { request: request(args.config), output: args.output },
         CliCommand::Man { folder } => Invocation::Man { dir: folder },

@@ -1,8 +1,8 @@
 //! The list of commands, with the text of `gateway --help`.
 
 use super::arguments::{
-    CheckArgs, ClusterArgs, DemoArgs, LogLevelArgs, OnlyConfigArgs, ParseArgs, ProblemsArgs, RelabelArgs, RunArgs,
-    ShowArgs, SupportArgs, TargetsArgs, TestArgs, TopArgs, WalArgs,
+    CheckArgs, ClusterArgs, DemoArgs, LogLevelArgs, OnlyConfigArgs, ParseArgs, ProblemsArgs, RelabelArgs, ReloadArgs,
+    RunArgs, ShowArgs, SupportArgs, TargetsArgs, TestArgs, TopArgs, WalArgs,
 };
 use super::query::{self, FormatArgs, QueryArgs};
 use super::{convert, edges, release, sampling, usage};
@@ -71,7 +71,7 @@ pub(super) enum CliCommand {
     /// Make the running gateway read its configuration again.
     ///
     /// The gateway also does this by itself when the files change. Exits with 78 if it rejects them.
-    Reload(OnlyConfigArgs),
+    Reload(ReloadArgs),
     /// Validate a configuration and report all errors.
     ///
     /// Without --offline, also check that the storage directory is writable, that referenced files are readable and

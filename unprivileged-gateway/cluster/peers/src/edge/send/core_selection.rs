@@ -28,7 +28,7 @@ impl CoreSelector {
     }
 
     /// Returns the address to try next, or `None` if `found` is empty.
-    pub(super) fn select(&self, found: &[SocketAddr], now: Instant) -> Option<SocketAddr> {
+    fn select(&self, found: &[SocketAddr], now: Instant) -> Option<SocketAddr> {
         let mut ranked = found.to_vec();
         ranked.sort_by_cached_key(|address| std::cmp::Reverse(self.weight(*address)));
         ranked.dedup();
@@ -41,6 +41,17 @@ impl CoreSelector {
             }
             None => ranked.get(self.failures % ranked.len().max(1)).copied(),
         }
+    }
+
+    /// Returns the addresses to try concurrently, the preferred one first. There is at most one of each family, because
+    /// a core often has an address in a family that it does not listen on, or that the network does not carry.
+    pub(super) fn candidates(&self, found: &[SocketAddr], now: Instant) -> Vec<SocketAddr> {
+        let Some(first) = self.select(found, now) else { return Vec::new() };
+        if self.at == Some(first) && !self.may_move(now) {
+            return vec![first];
+        }
+        let others: Vec<_> = found.iter().copied().filter(|other| other.is_ipv4() != first.is_ipv4()).collect();
+        [first].into_iter().chain(self.select(&others, now)).collect()
     }
 
     /// Whether the last core has announced its shutdown, or has been unreachable for too long.
@@ -78,7 +89,7 @@ impl CoreSelector {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::collections::BTreeMap;
+    use std::collections::{BTreeMap, BTreeSet};
 
     fn cores(n: u8) -> Vec<SocketAddr> {
         (1..=n).map(|i| SocketAddr::from(([10, 0, 0, i], 4319))).collect()
@@ -104,7 +115,7 @@ mod tests {
             selector.failed(now);
         }
         assert_eq!(tried.last(), Some(&first), "the other cores are tried first: {tried:?}");
-        assert_eq!(tried.iter().collect::<std::collections::BTreeSet<_>>().len(), 3);
+        assert_eq!(tried.iter().collect::<BTreeSet<_>>().len(), 3);
         selector.welcomed(tried[0]);
         selector.disconnected(false, now);
         assert_eq!(selector.select(&all, now), Some(tried[0]), "the edge stays with the new core");
@@ -123,6 +134,23 @@ mod tests {
         selector.disconnected(false, t);
         assert_eq!(selector.select(&all[1..], t), Some(all[1]));
         assert_eq!(selector.select(&[], t), None);
+    }
+
+    #[test]
+    fn both_families_are_tried_unless_the_edge_waits_for_its_core() {
+        let (v4, v6): (SocketAddr, SocketAddr) = (cores(1)[0], "[fd00::1]:4319".parse().unwrap());
+        let t = Instant::now();
+        let mut selector = CoreSelector::new(NodeId([1; 16]));
+        let tried = |selector: &CoreSelector, now| BTreeSet::from_iter(selector.candidates(&[v6, v4], now));
+        assert_eq!(tried(&selector, t), [v4, v6].into());
+        assert_eq!(selector.candidates(&cores(3), t).len(), 1);
+
+        selector.welcomed(v4);
+        selector.disconnected(false, t);
+        assert_eq!(tried(&selector, t), [v4].into());
+        assert_eq!(tried(&selector, t + STICKY_FOR), [v4, v6].into());
+        selector.disconnected(true, t);
+        assert_eq!(tried(&selector, t), [v4, v6].into());
     }
 
     #[test]

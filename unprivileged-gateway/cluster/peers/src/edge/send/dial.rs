@@ -79,7 +79,7 @@ pub(super) struct Control {
 /// Which addresses of the core's name are tried.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Addresses {
-    /// Only the one that the [`CoreSelector`] chooses, which moves on after a failure.
+    /// Only those that the [`CoreSelector`] chooses, which moves on after a failure.
     Selected,
     All,
 }
@@ -251,9 +251,11 @@ impl Dialer {
         let (found, is_proxy) =
             found.map_err(|_| format!("looking up {host} took longer than {} s", LOOK_UP_MAX.as_secs()))??;
 
-        let selected = self.cores.select(&found, Instant::now()).ok_or_else(|| format!("{host} has no address"))?;
+        if found.is_empty() {
+            return Err(format!("{host} has no address"));
+        }
         // The addresses of a proxy do not stand for different cores, so all of them are tried.
-        Ok(if is_proxy || addresses == Addresses::All { found } else { vec![selected] })
+        Ok(if is_proxy || addresses == Addresses::All { found } else { self.cores.candidates(&found, Instant::now()) })
     }
 
     /// Returns the addresses of a path, and whether they are those of a proxy.
