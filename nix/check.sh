@@ -8,17 +8,26 @@ PURE_CRATES=(api bloom cluster ebpf-abi expression ipc logs metrics model otlp-t
 
 unit_tests() { cargo test --offline --lib --profile ci --no-fail-fast "$@" -- --include-ignored --skip this_machine; }
 
-# is_ordered EXECUTABLE: returns whether `main` is in the section of the used functions.
+# section_size EXECUTABLE SECTION: prints the size of a section in bytes, or 0 if there is none.
+section_size() {
+    [[ $(readelf --sections --wide "$1") =~ "] $2 "\ *PROGBITS\ +[0-9a-f]+\ [0-9a-f]+\ ([0-9a-f]+) ]] || true
+    echo $((16#${BASH_REMATCH[1]:-0}))
+}
+
+# is_ordered EXECUTABLE: returns whether used-functions.txt matches at least an eighth of the code. It matches about a
+# fifth while it is current, and little more than the standard library once a compiler has changed the symbols.
 is_ordered() {
-    [[ $(readelf --sections --wide "$1") =~ ([0-9]+)"] .text.used " ]] || return 1
-    readelf --syms --wide "$1" | grep " ${BASH_REMATCH[1]} main$" >/dev/null
+    local used other
+    used=$(section_size "$1" .text.used) other=$(section_size "$1" .text)
+    echo "the used functions have $used bytes, and the others $other"
+    ((used > 0 && used * 7 >= other))
 }
 
 # contents PROGRAM PACKAGE NOTICES
 contents() {
     [[ $(readelf --notes "$2/bin/$1") == *"Build ID"* ]] || { echo "error: $1 has no build ID" >&2 && exit 1; }
     if [[ $1 == gateway ]] && ! is_ordered "$2/bin/$1"; then
-        echo "error: the linker has not placed the used functions of $1 together; see its build.rs" >&2
+        echo "error: too few functions of $1 are placed together; update used-functions.txt (see its build.rs)" >&2
         exit 1
     fi
     ls "$2"/share/man/man?/"$1".* "$2"/share/bash-completion/completions/"$1"*

@@ -24,7 +24,6 @@ in
     package = "privileged-probe";
     program = "probe";
     description = "Stack sampler and log file reader for the Bulkhead gateway";
-    pages = ../privileged-probe/pages;
   };
   bulkhead-loadgen = program {
     package = "loadgen";

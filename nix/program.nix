@@ -14,8 +14,6 @@
   package,
   program ? package,
   description,
-  # The directory with the man pages and shell completions. If it is null, the program generates them.
-  pages ? null,
 }:
 let
   workspace = (lib.importTOML ../Cargo.toml).workspace.package;
@@ -42,20 +40,13 @@ rustPlatform.buildRustPackage {
   nativeBuildInputs = [ installShellFiles pkg-config ];
   # Since 26.11, nixpkgs makes crates link its libraries instead of their bundled copies.
   buildInputs = [ openssl zstd ];
-  # A cross-compiled gateway cannot be run to generate its man pages.
-  postInstall =
-    if pages != null then
-      ''
-        installManPage ${pages}/*.8
-        installShellCompletion ${pages}/${program}.bash ${pages}/${program}.fish ${pages}/_${program}
-      ''
-    else
-      lib.optionalString (program == "gateway" && stdenv.buildPlatform.canExecute stdenv.hostPlatform) ''
-        $out/bin/gateway man man
-        installManPage man/*.1
-        installShellCompletion --cmd gateway --bash <($out/bin/gateway completions bash) \
-          --fish <($out/bin/gateway completions fish) --zsh <($out/bin/gateway completions zsh)
-      '';
+  # A cross-compiled program cannot be run to generate its man pages.
+  postInstall = lib.optionalString (program != "loadgen" && stdenv.buildPlatform.canExecute stdenv.hostPlatform) ''
+    $out/bin/${program} man man
+    installManPage man/*
+    installShellCompletion --cmd ${program} --bash <($out/bin/${program} completions bash) \
+      --fish <($out/bin/${program} completions fish) --zsh <($out/bin/${program} completions zsh)
+  '';
   # `checks.tests` runs the unit tests.
   doCheck = false;
   # A profile identifies a program by its build ID, which the linker of nixpkgs writes only on request.

@@ -16,6 +16,8 @@ import tempfile
 import tomllib
 from pathlib import Path
 
+from testkit import nodes
+
 ROOT = Path(__file__).resolve().parent.parent
 BIN = Path(sys.argv[1]).resolve()
 # Libraries of gcr.io/distroless/cc-debian13, and the newest glibc symbols that Debian 13 has.
@@ -188,7 +190,7 @@ def settings(root, work):
     check("\nsend:" in uncommented.read_text(), "gateway.yaml has no commented-out destinations")
 
     # Apart from destinations, the package must have the same configuration as `services.bulkhead.enable`.
-    (node,) = json.loads((ROOT / "vm-tests/runner/nodes/smoke.json").read_text()).values()
+    (node,) = nodes.load()["smoke"].values()
     module = json.loads(node["files"]["/nix/store/gateway-checked.yaml"][-1])
     module.pop("send")
     # An upgrade keeps the package's file but applies the module's new defaults, so only the package can choose this.

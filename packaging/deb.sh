@@ -34,19 +34,16 @@ manual=(docs README.md ARCHITECTURE.md CHANGELOG.md CONTRIBUTING.md SECURITY.md 
 (cd "$ROOT" && find "${manual[@]}" -type f -exec install -D -m 644 {} "$stage/usr/share/doc/bulkhead/{}" \;)
 install -D -m 644 sysusers.conf "$stage/usr/lib/sysusers.d/bulkhead.conf"
 install -D -m 644 sysctl.conf "$stage/usr/lib/sysctl.d/60-bulkhead.conf"
-"$programs/gateway" man "$work/man"
-pages=$ROOT/privileged-probe/pages
-cp "$pages"/*.8 "$work/man"
+for program in gateway probe; do
+    "$programs/$program" man "$work/man"
+    for shell in "bash:bash-completion/completions/$program" "fish:fish/vendor_completions.d/$program.fish" \
+        "zsh:zsh/vendor-completions/_$program"; do
+        install -D -m 644 <("$programs/$program" completions "${shell%%:*}") "$stage/usr/share/${shell#*:}"
+    done
+done
 gzip -9n "$work"/man/*
 put 644 usr/share/man/man1 "$work"/man/*.1.gz
 put 644 usr/share/man/man8 "$work"/man/*.8.gz
-for shell in bash:bash-completion/completions/gateway fish:fish/vendor_completions.d/gateway.fish \
-    zsh:zsh/vendor-completions/_gateway; do
-    install -D -m 644 <("$programs/gateway" completions "${shell%%:*}") "$stage/usr/share/${shell#*:}"
-done
-install -D -m 644 "$pages/probe.bash" "$stage/usr/share/bash-completion/completions/probe"
-put 644 usr/share/fish/vendor_completions.d "$pages/probe.fish"
-put 644 usr/share/zsh/vendor-completions "$pages/_probe"
 python3 -B "$ROOT/scripts/notices.py" gateway probe | gzip -9n >"$stage/usr/share/doc/bulkhead/NOTICES.gz"
 gzip -9n <"$ROOT/CHANGELOG.md" >"$stage/usr/share/doc/bulkhead/changelog.gz"
 

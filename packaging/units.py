@@ -1,17 +1,17 @@
 #!/usr/bin/env python3
 """Derives the units of the .deb from the NixOS modules. Checks them by default, and writes them with `--write`.
 
-It reads the evaluated modules from `vm-tests/runner/nodes/smoke.json`, and replaces Nix store paths with Debian's.
+It reads the evaluated modules from the node of the scenario `smoke`, and replaces Nix store paths with Debian's.
 Only units, groups and kernel settings are converted; the firewall, for example, is not.
 """
 
-import json
 import re
 import sys
 from pathlib import Path
 
+from testkit import nodes
+
 ROOT = Path(__file__).resolve().parent.parent
-NODE = ROOT / "vm-tests/runner/nodes/smoke.json"
 HERE = ROOT / "packaging/deb"
 UNITS = "/etc/systemd/system/"
 DEBIAN_PATHS = {
@@ -53,11 +53,11 @@ def wanted(node):
 
 
 def main():
-    (node,) = json.loads(NODE.read_text()).values()
+    (node,) = nodes.load()["smoke"].values()
     files = wanted(node)
     if len(files) != 6:
         raise SystemExit(
-            f"error: {NODE.relative_to(ROOT)} has {sorted(files)}; "
+            f"error: the scenario `smoke` has {sorted(files)}; "
             "expected three services, a socket, groups and kernel settings"
         )
     stale = [name for name, text in files.items() if not (HERE / name).is_file() or (HERE / name).read_text() != text]
@@ -66,10 +66,7 @@ def main():
             (HERE / name).write_text(files[name])
             print(f"wrote packaging/deb/{name}")
     elif stale:
-        raise SystemExit(
-            f"error: packaging/deb/{{{','.join(stale)}}} differ from the NixOS modules: "
-            "run python3 packaging/units.py --write"
-        )
+        raise SystemExit(f"error: packaging/deb/{{{','.join(stale)}}} differ from the NixOS modules: run `make nodes`")
 
 
 main()

@@ -24,6 +24,7 @@ import scenarios
 import sources
 from evaluator import TARGET, Evaluator, NixError, Unavailable, system
 from host import ROOT
+from testkit import nodes as stored_nodes
 from testkit.net import free_address
 from testkit.schema import receiver_addresses
 from whole import WholeNixpkgs
@@ -112,7 +113,7 @@ class Units(unittest.TestCase):
         directory = tempfile.TemporaryDirectory()
         self.addCleanup(directory.cleanup)
         self.units = {}
-        for scenario, nodes in scenarios.committed().items():
+        for scenario, nodes in stored_nodes.load().items():
             for node, described in nodes.items():
                 for path, lines in described["files"].items():
                     if path.startswith("/etc/systemd/system/"):
@@ -343,13 +344,8 @@ class Generated(unittest.TestCase):
         for scenario, nodes in evaluated.items():
             for name, node in nodes.items():
                 self.assertEqual(node["refused"], [], f"{scenario}, {name}")
-            file = scenarios.NODES / f"{scenario}.json"
-            self.assertEqual(
-                file.read_text() if file.exists() else "",
-                scenarios.text(nodes),
-                f"{file}: run `make nodes` to update it",
-            )
-        self.assertEqual(set(scenarios.committed()), set(evaluated), "a generated scenario has no .nix file")
+        self.assertEqual(stored_nodes.FILE.read_text(), stored_nodes.text(evaluated), "run `make nodes`")
+        self.assertEqual(stored_nodes.load(), evaluated)
 
     def test_the_option_reference_matches_the_modules(self):
         self.assertEqual(options.PAGE.read_text(), options.page(NIX), f"{options.PAGE}: run `make nodes` to update it")
@@ -608,8 +604,7 @@ class Mistakes(unittest.TestCase):
 
 
 def write():
-    for scenario, nodes in scenarios.evaluated(NIX).items():
-        (scenarios.NODES / f"{scenario}.json").write_text(scenarios.text(nodes))
+    stored_nodes.FILE.write_text(stored_nodes.text(scenarios.evaluated(NIX)))
     options.PAGE.write_text(options.page(NIX))
 
 

@@ -1,17 +1,13 @@
 """Converts the scenarios' NixOS nodes into lists of files, links and programs for a Debian guest.
 
-The lists are committed in vm-tests/runner/nodes, so that `make vm` does not need Nix, and a test compares them with the
-modules. They cover only units and files, not the NixOS firewall or activation scripts.
+The lists are committed in vm-tests/runner/nodes.json, so that `make vm` does not need Nix, and a test compares them
+with the modules. They cover only units and files, not the NixOS firewall or activation scripts.
 """
 
 import json
 import os
 import pathlib
 import re
-
-from host import ROOT
-
-NODES = ROOT / "vm-tests" / "runner" / "nodes"
 
 
 def evaluated(nix):
@@ -66,11 +62,3 @@ def described(nix, output):
         "programs": {nix.plain(path): name for path, name in programs.items()},
         "refused": output["refused"],
     }
-
-
-def text(nodes):
-    return json.dumps(nodes, indent=1, sort_keys=True) + "\n"
-
-
-def committed():
-    return {path.stem: json.loads(path.read_text()) for path in sorted(NODES.glob("*.json"))}

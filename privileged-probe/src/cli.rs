@@ -41,6 +41,12 @@ pub enum Command {
     /// Set the owners of directories, lower kernel settings, and make directories of containers readable. Run it as
     /// root before the probe starts, for example in an init container.
     Prepare(Prepare),
+    /// Write the manual pages to a directory.
+    #[command(hide = true)]
+    Man { dir: PathBuf },
+    /// Print a shell completion script.
+    #[command(hide = true)]
+    Completions { shell: clap_complete::Shell },
 }
 
 /// The flags of `run` and `doctor`. Each overrides its key in the configuration file.

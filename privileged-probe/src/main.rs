@@ -3,11 +3,12 @@
 // The macros panic if the write fails, which would end a service or replace its exit code.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
-use clap::Parser;
+use clap::{CommandFactory, Parser};
 use probe::cli::{Cli, Command, Prepare};
 use probe::{config, doctor, lifecycle, prepare};
 use std::fmt::Display;
 use std::io::{self, Write};
+use std::path::Path;
 use std::process::ExitCode;
 
 const EXIT_CONFIG: u8 = 78;
@@ -28,6 +29,19 @@ fn prepare(args: &Prepare) -> ExitCode {
     }
 }
 
+fn man(dir: &Path) -> ExitCode {
+    let mut cli = Cli::command().disable_help_subcommand(true);
+    cli.build();
+    for command in cli.get_subcommands().filter(|command| !command.is_hide_set()).chain([&cli]) {
+        let page = clap_mangen::Man::new(command.clone()).section("8");
+        if let Err(e) = std::fs::create_dir_all(dir).and_then(|()| page.generate_to(dir)) {
+            print_line(io::stderr(), format_args!("probe: cannot write to {}: {e}", dir.display()));
+            return ExitCode::FAILURE;
+        }
+    }
+    ExitCode::SUCCESS
+}
+
 fn main() -> ExitCode {
     let cli = Cli::parse();
     let (flags, report) = match cli.command {
@@ -35,6 +49,11 @@ fn main() -> ExitCode {
         Some(Command::Run(flags)) => (flags, None),
         Some(Command::Doctor { json, flags }) => (flags, Some(json)),
         Some(Command::Prepare(args)) => return prepare(&args),
+        Some(Command::Man { dir }) => return man(&dir),
+        Some(Command::Completions { shell }) => {
+            clap_complete::generate(shell, &mut Cli::command(), "probe", &mut io::stdout());
+            return ExitCode::SUCCESS;
+        }
     };
     let options = match config::load(&flags) {
         Ok(options) => options,

@@ -4,13 +4,14 @@ The base system is cached. The other files are copied over it and written to an 
 no loop device, initramfs or mount.
 """
 
-import json
 import pathlib
 import shutil
 import subprocess
 import sys
 
 from architectures import AMD64, Architecture
+
+from testkit import nodes as stored_nodes
 
 HERE = pathlib.Path(__file__).resolve().parent
 SUITE = "bookworm"
@@ -163,7 +164,7 @@ def disk(root, image):
 
 
 def nodes(scenario):
-    path = HERE / "nodes" / f"{scenario}.json"
-    if not path.exists():
-        raise SystemExit(f"error: {path} is missing; `make nodes` writes it from the modules")
-    return json.loads(path.read_text())
+    scenarios = stored_nodes.load()
+    if scenario not in scenarios:
+        raise SystemExit(f"error: {stored_nodes.FILE} lacks {scenario}; `make nodes` writes it from the modules")
+    return scenarios[scenario]

@@ -21,8 +21,6 @@ installShellCompletion() {
         case $1 in
         --cmd) shift && command=$1 ;;
         --*) install -D -m 644 "$2" "$out/share/${directory[${1#--}]}/$command" && shift ;;
-        */_*) install -D -m 644 -t "$out/share/${directory[zsh]}" "$1" ;;
-        *) install -D -m 644 -t "$out/share/${directory[${1##*.}]}" "$1" ;;
         esac
         shift
     done

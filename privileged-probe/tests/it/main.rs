@@ -1,4 +1,4 @@
-//! Tests the start of the probe, its reading of log files and its manual pages.
+//! Tests the start of the probe, and its reading of log files.
 //!
 //! The tests of stacks are a program of their own, because they fork before any thread has started.
 
@@ -6,5 +6,4 @@ mod common;
 mod hostile_paths;
 mod lifecycle;
 mod log_rotation;
-mod pages;
 mod pod_log;
