@@ -201,7 +201,8 @@ class Whole(unittest.TestCase):
             self.assertEqual(stub.get(key), real.get(key), key)
 
     def test_no_scenario_needs_kvm(self):
-        self.assertNotIn("kvm", self.nixpkgs.value("bulkhead.checks.x86_64-linux.vm-smoke.requiredSystemFeatures"))
+        features = "bulkhead.checks.x86_64-linux.vm-smoke.config.rawTestDerivation.requiredSystemFeatures"
+        self.assertEqual(self.nixpkgs.value(features), ["nixos-test"])
 
     def test_a_cross_compiled_system_uses_the_tools_of_the_builder(self):
         settings = """{
@@ -221,6 +222,7 @@ class Whole(unittest.TestCase):
 
     def test_the_modules_work_with_other_modules(self):
         settings = """{ config, ... }: {
+            system.stateVersion = "26.11";
             services.nginx.enable = true;
             boot.kernel.sysctl."kernel.perf_event_paranoid" = lib.mkDefault 1;
             services.bulkhead = {
