@@ -115,6 +115,8 @@ tests:
       - { series: 'bulkhead_destination_quarantine_full{instance="a", job="gw", destination="loki/logs"}', values: "0x60" }
       # The local view keeps the last minutes intentionally.
       - { series: 'bulkhead_oldest_waiting_seconds{instance="a", job="gw", signal="logs", destination="view/local"}', values: "900x60" }
+      - { series: 'bulkhead_oldest_waiting_seconds{instance="a", job="gw", signal="logs", destination="edge/core"}', values: "170x60" }
+      - { series: 'bulkhead_allowed_delay_seconds{instance="a", job="gw", signal="logs", destination="edge/core"}', values: "60x60" }
       - { series: 'bulkhead_oldest_waiting_seconds{instance="a", job="gw", signal="logs", destination="loki/logs"}', values: "1x60" }
       # Nothing has been sent yet, so there is no lag to measure.
       - { series: 'prometheus_remote_storage_queue_highest_timestamp_seconds{instance="a", job="gw", remote_name="m", url="u"}', values: "10000x60" }

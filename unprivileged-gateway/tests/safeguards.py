@@ -182,17 +182,9 @@ def offered_rule_with_other_settings(directory: Path) -> None:
 
 
 EMAIL = {"line": "a", "attributes": {"user.email": "ann"}}
-PIN = {"line": "user=bob pin=1", "resource": {"app": "web"}}
 STAGES: dict[str, tuple[Json, Json, Json]] = {
     "set finds another spelling": ({"set": {"user_email": "x"}}, EMAIL, {"attributes": {"user.email": "x"}}),
     "rename finds another spelling": ({"rename": {"user_email": "who"}}, EMAIL, {"attributes": {"who": "ann"}}),
-    "unsupported LogQL drops nothing": ({"drop": '{app="web"} | json | __error__=""'}, PIN, {"dropped": False}),
-    "ambiguous LogQL drops nothing in doubt": ({"drop": '{app="web"} | user="bob"'}, PIN, {"dropped": False}),
-    "unsupported LogQL hides in every line": (
-        {"where": '{app="web"} | json | __error__!=""', "redact": {"pin": ".*"}},
-        PIN,
-        {"line": "user=bob pin=***", "dropped": False},
-    ),
 }
 
 

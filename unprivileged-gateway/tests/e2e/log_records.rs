@@ -57,7 +57,7 @@ async fn records_of_a_file_arrive_whole_with_their_time_level_ids_and_fields() {
     block_in_place(|| {
         let _running = (probe.start(), setup.start());
         let shown = |record: &Value| {
-            let has_region = record["labels"].to_string().contains("eu");
+            let has_region = record["labels"].as_str().is_some_and(|labels| labels.contains(r#"region="eu""#));
             let values = ["detected_level", "trace_id", "user"].map(|name| metadata(record, name));
             json!([at(record) - second * 1_000_000_000, record["line"], values, has_region])
         };

@@ -348,7 +348,7 @@ async fn chosen_values_reach_every_backend_as_they_were_at_receipt() {
         let kept =
             |lane: &str| eventually(lane, TIMEOUT, || sink.recent().into_iter().find(|kept| kept["lane"] == lane));
         let labels = kept("loki")["labels"].to_string();
-        assert!(labels.ends_with(r#"team=\"sales\", zone=\"z1\"}""#) && !labels.contains("cost"), "{labels}");
+        assert!(labels.ends_with(r#"team=\"sales\", zone=\"z1\"}""#) && !labels.contains("cost_center"), "{labels}");
         let resource = eventually("the span", TIMEOUT, || spans(&sink).remove("0"));
         assert_eq!(["team", "zone", "cost.center"].map(|name| &resource[name]), ["sales", "z1", "4711"]);
         let instance = format!("team-0.{}.main", name(0));

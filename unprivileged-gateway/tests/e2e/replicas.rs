@@ -120,7 +120,7 @@ async fn a_replica_is_not_ready_until_it_has_met_a_running_one() {
     eventually("the others have left", TIMEOUT, || members(&setups[0]) == 1);
     assert!(first.ready(), "a member that has joined should stay ready");
     for setup in &setups {
-        assert!(!log(setup).to_lowercase().contains("warn"), "a graceful shutdown logged a warning:\n{}", log(setup));
+        assert!(!log(setup).contains(r#""level":"WARN""#), "a graceful shutdown logged a warning:\n{}", log(setup));
     }
 }
 

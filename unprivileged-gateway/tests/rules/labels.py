@@ -157,20 +157,14 @@ def check_own_series(bin_dir: Path, directory: Path) -> None:
 
 
 def check_warnings(bin_dir: Path, directory: Path) -> None:
-    """`gateway check` names the stages that now affect OTLP, and those whose change it cannot take."""
-    keep = KNOWN_CASES[0][0]
+    """`gateway check` names the stages whose change OTLP cannot take."""
     process = [
-        {"name": "widened", "signal": "logs", **keep},
         {"name": "derived", "signal": ["metrics", "traces"], "set": {"job": "shop"}},
-        {"name": "chosen", "signal": "logs", "where": {"source": "otlp"}, **keep},
-        {"name": "job", "signal": "logs", "relabel": [{"action": "drop", "source_labels": ["job"], "regex": "a"}]},
-        {"name": "long", "signal": "logs", "relabel": [{"action": "labeldrop", "regex": "k8s_.*"}]},
+        {"name": "chosen", "signal": "metrics", "where": {"source": "scrape"}, "set": {"job": "shop"}},
         {"name": "plain", "signal": "logs", "relabel": [{"action": "labeldrop", "regex": "team"}]},
     ]
     result = Gateway(bin_dir / "gateway", directory, process=process, local_view={}).command("check", "--offline")
-    warnings = re.findall(r"warning: stage `(\w+)` (also finds|cannot change)", result.stdout + result.stderr)
-    widened = [(name, "also finds") for name in ("widened", "job", "long")]
-    expect_equal("the warnings", warnings, [widened[0], ("derived", "cannot change"), *widened[1:]])
+    expect_equal("the warnings", re.findall(r"warning: stage `(\w+)`", result.stdout + result.stderr), ["derived"])
 
 
 def check_sampled_histograms(bin_dir: Path, directory: Path) -> None:

@@ -224,7 +224,9 @@ groups:
   - name: bulkhead_destinations
     rules:
       - alert: DestinationBehind
-        expr: bulkhead_oldest_waiting_seconds{destination!="view/local"} > 120
+        expr: >-
+          bulkhead_oldest_waiting_seconds{destination!="view/local"} > 120
+          unless bulkhead_oldest_waiting_seconds - bulkhead_allowed_delay_seconds <= 120
         for: 5m
         labels: { severity: warning }
         annotations:

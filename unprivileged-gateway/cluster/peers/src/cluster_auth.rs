@@ -1,8 +1,7 @@
 //! Authenticates members on a QUIC connection by the cluster key.
 //!
 //! Certificates are ephemeral and prove nothing. Each side sends a MAC of keying material exported from the TLS
-//! session, which is valid only for this connection, role and node. A hash of `send` accompanies it, because earlier
-//! versions take a backlog only from a member with the same destinations.
+//! session, which is valid only for this connection, role and node.
 //!
 //! After a rotation there are two keys. The side that connects tries one after the other, and the other side responds
 //! with the one that was proven.
@@ -51,13 +50,11 @@ pub enum CertificateError {
     Tls(#[from] rustls::Error),
 }
 
-/// The cluster key and configuration that members must share. It is cheap to clone.
+/// The cluster key that members must share. It is cheap to clone.
 #[derive(Clone)]
 pub struct ClusterAuth {
     keys: Arc<ArcSwap<Keys>>,
     key_file: Option<PathBuf>,
-    /// The current configuration, because a reload may change the destinations.
-    config: Arc<ArcSwap<Config>>,
 }
 
 struct Keys {
@@ -79,15 +76,13 @@ impl MemberKey {
 
 impl ClusterAuth {
     /// Returns `None` if clustering is disabled. Fails if the cluster key cannot be read.
-    pub fn open(config: Arc<ArcSwap<Config>>) -> Result<Option<ClusterAuth>, SecretError> {
-        let now = config.load();
-        let Some(cluster) = now.cluster.as_ref().filter(|cluster| cluster.enabled) else { return Ok(None) };
+    pub fn open(config: &Config) -> Result<Option<ClusterAuth>, SecretError> {
+        let Some(cluster) = config.cluster.as_ref().filter(|cluster| cluster.enabled) else { return Ok(None) };
         let key = cluster.key_file.as_deref().map(Secret::read_key).transpose()?;
         // A cluster on loopback may have no key. Every peer is then admitted.
         let keys = Keys { current: key.unwrap_or_else(|| Secret::new("")), previous: None };
         let key_file = cluster.key_file.clone();
-        drop(now);
-        Ok(Some(ClusterAuth { keys: Arc::new(ArcSwap::from_pointee(keys)), key_file, config }))
+        Ok(Some(ClusterAuth { keys: Arc::new(ArcSwap::from_pointee(keys)), key_file }))
     }
 
     pub(crate) fn has_key(&self) -> bool {
@@ -138,8 +133,7 @@ impl ClusterAuth {
 
     /// Returns the proof of a leaving node, or `None` if the TLS session exports no keying material.
     pub(crate) fn prove_key(&self, key: &MemberKey, connection: &Connection, node: NodeId) -> Option<KeyProof> {
-        let rules = xxhash_rust::xxh3::xxh3_64(&serde_json::to_vec(&self.config.load().send).unwrap_or_default());
-        Some(KeyProof { proof: key.proof(connection, Role::LeavingNode, &node.0)?, rules })
+        Some(KeyProof { proof: key.proof(connection, Role::LeavingNode, &node.0)? })
     }
 
     /// Verifies that the peer, which claims to be `node`, has a valid key, and returns that key.

@@ -151,8 +151,7 @@ impl OrphanedLogs {
                     state.list.refresh_disk(of_disk(0, 0));
                 }
             } else if report.lag_ms >= BACKLOG_MS_MIN && *report_age_ms < NOTED_WITHIN_MS {
-                // An earlier version reports only the bytes.
-                state.list.lose_disk(of_disk(report.waiting_records.max(1), report.waiting_bytes));
+                state.list.lose_disk(of_disk(report.waiting_records, report.waiting_bytes));
             }
         }
         drop(state);

@@ -1,6 +1,6 @@
 //! Everything that delivery to one destination depends on.
 
-use config::{Config, DestinationKind, DestinationRef, DestinationSettings};
+use config::{Config, DestinationRef, DestinationSettings};
 use logs::chunk::FileLabels;
 use metrics::translate::TranslateOptions;
 use model::signal::Signal;
@@ -44,7 +44,7 @@ pub struct DeliverySettings {
 impl DeliverySettings {
     /// Returns the settings of every destination except other gateways, which have their own loop.
     pub fn all(config: &Config) -> impl Iterator<Item = DeliverySettings> {
-        let backends = config.send.all().filter(|(_, to)| to.kind() != DestinationKind::Edge);
+        let backends = config.send.all().filter(|(_, to)| !to.is_gateway());
         backends.map(|(name, to)| DeliverySettings::new(config, &DestinationId::new(to.kind().name(), name), to))
     }
 
@@ -54,7 +54,7 @@ impl DeliverySettings {
             destination: to.to_settings(),
             node: config.node.name.clone(),
             gateways: if config.cluster.as_ref().is_some_and(|cluster| cluster.enabled) { MEMBERS_ASSUMED } else { 1 },
-            translation: config.translate_options(to.series_writer()),
+            translation: config.translate_options(to.facts().series_writer),
             files: if to.signals().contains(&Signal::Logs) { file_lines::labels(config) } else { Arc::default() },
             open_line_bytes: file_lines::open_line_bytes(config),
             lead_bytes: LEAD_BYTES_MAX.min(config.storage.max / 16),

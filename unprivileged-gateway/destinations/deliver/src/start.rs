@@ -13,7 +13,7 @@ use crate::settings::DeliverySettings;
 use crate::tenant_encoders::TenantEncoders;
 use crate::transport::Transport;
 use component::{Component, PrepareError, Prepared, Role, Task};
-use config::{Config, DestinationRef};
+use config::Config;
 use model::signal::Signal;
 use net::client_tls::quic_config;
 use net::http::SetupError;
@@ -151,8 +151,7 @@ impl DeliverySettings {
     ) -> Option<Progress> {
         let what = format!("the saved state of {}", self.id());
         let read = || Ok((files.read()?, files.handed_over_upto()?, encoders.find_saved()?));
-        let report =
-            |error: &_| ledger.failed(format!("{} {what}: {error}", store::saved_state::CANNOT_READ), READ_RETRY_DELAY);
+        let report = |error: &_| ledger.failed_to_read(&what, error, READ_RETRY_DELAY);
         match wait_until_readable(&what, stop, read, report).await {
             Awaited::Read((progress, handed_over_upto, saved_tenants)) => {
                 encoders.restore(saved_tenants, handed_over_upto);
@@ -237,16 +236,13 @@ impl DeliverySettings {
 pub fn validate(config: &Config) -> Result<(), SetupError> {
     for (name, to) in config.send.all() {
         let destination = format!("{}/{name}", to.kind());
-        match to {
-            DestinationRef::Edge(edge) => {
-                let loaded = edge.tls.as_ref().map(|tls| quic_config(&tls.into(), &[])).transpose();
-                loaded.map_err(|source| SetupError::Tls { destination, source })?;
-            }
-            _ => {
-                for signal in to.signals() {
-                    kinds::of(&destination, to)?.connect(ConnectContext::new(&destination, to, *signal))?;
-                }
-            }
+        if let Some(gateway) = to.facts().gateway {
+            let loaded = gateway.tls.as_ref().map(|tls| quic_config(&tls.into(), &[])).transpose();
+            loaded.map_err(|source| SetupError::Tls { destination, source })?;
+            continue;
+        }
+        for signal in to.signals() {
+            kinds::of(&destination, to)?.connect(ConnectContext::new(&destination, to, *signal))?;
         }
     }
     Ok(())

@@ -112,7 +112,7 @@ pub(super) async fn refresh(app: &App) {
     if let Some(mut others) = Gathering::begin(app, Scope::Cluster, None, PART_PATH, "").await {
         while let Some((mut health, _)) = others.next(from_json::<NodeHealth>).await {
             let name = others.latest();
-            let list = health.problems.take().unwrap_or_else(|| list_of_one(name, health.problem.take()));
+            let list = std::mem::take(&mut health.problems);
             lists.insert(name.to_owned(), list);
             reports.append(&mut health.edges);
             add(&mut status, health);
@@ -202,14 +202,8 @@ pub(super) async fn list(
 
 pub(super) async fn part(State(app): State<Arc<App>>, _: Query<()>) -> Result<Response, ApiError> {
     let status = status::status(&app, &problems::current_snapshot(&app).await?);
-    let problem = status
-        .problems
-        .iter()
-        .flat_map(|list| &list.problems)
-        .find(|problem| problem.node == status.node.name)
-        .map(brief);
     let edges = app.parts.telemetry.fleet().connected_edges(Instant::now());
-    Ok(json(StatusCode::OK, &NodeHealth { problem, problems: status.problems.clone(), edges, ..health(&status) }))
+    Ok(json(StatusCode::OK, &NodeHealth { problems: status.problems.clone(), edges, ..health(&status) }))
 }
 
 fn brief(problem: &Problem) -> NodeProblem {
@@ -218,33 +212,18 @@ fn brief(problem: &Problem) -> NodeProblem {
     NodeProblem { name: problem.node.clone(), is_at_risk: problem.is_at_risk, text }
 }
 
-/// Returns the list of a node that has sent none, because its version is earlier or it is refused.
-fn list_of_one(node: &str, problem: Option<NodeProblem>) -> ProblemList {
-    let mut list = ProblemList::default();
-    if let Some(NodeProblem { is_at_risk, text, .. }) = problem {
-        let finding = Finding::new(
-            Kind::NodeFailing,
-            node,
-            text,
-            "Run `gateway problems --local` or `gateway top` on that node.",
-        )
-        .on_node(node);
-        list.problems.push(Problem { is_at_risk, since_ms: telemetry::unix_ms(), ..finding.problem });
-    }
-    list
-}
-
+/// Returns the list of an edge. One that the core refuses, or that has only just started, has sent none.
 fn reported_list(FleetNode { state, report, .. }: FleetNode) -> ProblemList {
     if let Some(list) = report.problems {
         return list;
     }
-    let text = match state {
-        _ if report.lost_records > 0 => format!("it has lost {} records", report.lost_records),
-        NodeState::Failing => report.last_error,
-        NodeState::Behind => format!("its delivery is {} s behind", report.lag_ms / 1000),
-        NodeState::Ok | NodeState::Silent => return ProblemList::default(),
-    };
-    list_of_one(&report.name, Some(NodeProblem { is_at_risk: report.lost_records > 0, text, ..Default::default() }))
+    if state != NodeState::Failing {
+        return ProblemList::default();
+    }
+    let remedy = "Run `gateway problems --local` or `gateway top` on that node.";
+    let finding = Finding::new(Kind::NodeFailing, &report.name, report.last_error, remedy).on_node(&report.name);
+    let problem = Problem { is_at_risk: false, since_ms: telemetry::unix_ms(), ..finding.problem };
+    ProblemList { problems: vec![problem], ..ProblemList::default() }
 }
 
 /// Returns the figures of one node.

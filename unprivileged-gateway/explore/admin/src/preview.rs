@@ -134,8 +134,7 @@ fn preview(parts: &AdminContext, candidate: &Candidate) -> Result<(DiffResponse,
     };
     let drops = dropped_series(parts, &after);
     let is_removed = |stage: &config::Stage| !new.process.contains(stage);
-    let sampling =
-        |config: &Config| config.send.otlp.values().filter_map(|to| to.tail_sampling.clone()).collect::<Vec<_>>();
+    let sampling = |config: &Config| config.send.sampled().map(|(_, _, sampling)| sampling.clone()).collect::<Vec<_>>();
     let notes = [
         (
             changes.iter().any(is_discovery),

@@ -63,7 +63,8 @@ pub(super) async fn decisions(
             let name = status.destination.split_once('/').map_or("", |(_, name)| name);
             let unreadable = |error| ApiError::busy(format!("cannot read the decisions: {error}"));
             let journal = Journal::open(releases.sampler_files(name)).map_err(unreadable)?;
-            let wait = config.send.otlp.get(name).and_then(|to| Some(to.tail_sampling.as_ref()?.decision_wait));
+            let wait =
+                config.send.find(&status.destination).and_then(|to| Some(to.facts().tail_sampling?.decision_wait));
             let wait_ms = wait.unwrap_or_default().as_millis() as u64;
             // The journal has the times of the steady clock.
             let offset_ms = store.telemetry().clock().offset_ms();

@@ -79,14 +79,8 @@ fn profile_records(app: &App, query: &PartParameters, with_stacks: bool) -> Reco
     Records::Windows { query: selection, with_stacks }
 }
 
-/// Decodes another node's response. Fails if the search has operators, and that node would take them for words.
-fn decode_part(body: &[u8], has_operators: bool) -> Result<Part, String> {
-    let unreadable = |error| format!("its response cannot be read ({error}); it may run another version");
-    let part: Part = serde_json::from_slice(body).map_err(unreadable)?;
-    if has_operators && !part.knows_operators {
-        return Err("its release would read this search differently".to_owned());
-    }
-    Ok(part)
+fn decode_part(body: &[u8]) -> Result<Part, String> {
+    serde_json::from_slice(body).map_err(|error| format!("its response cannot be read ({error}); upgrade it"))
 }
 
 /// Returns the merged parts of all nodes in the query's scope.
@@ -101,9 +95,8 @@ async fn gather(app: &App, query: &PartParameters) -> Result<(Part, Order), ApiE
     };
 
     let others = nodes::ask(app, query.page.scope.unwrap_or(Scope::Cluster), Method::GET, PART_PATH, &query.encode());
-    let has_operators = view::has_operators(&query.filter.q);
     let others = others.map(|Answer { name, body }| {
-        let part = body.and_then(|body| decode_part(&body, has_operators));
+        let part = body.and_then(|body| decode_part(&body));
         Ok(part.unwrap_or_else(|error| Part::missing(name, error)))
     });
 

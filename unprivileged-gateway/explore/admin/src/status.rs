@@ -32,7 +32,7 @@ pub(super) fn status(app: &App, snapshot: &StatusSnapshot) -> StatusResponse {
             role: node.role.into(),
         },
         ready: Readiness { ok: snapshot.ready.ok(), why: snapshot.ready.why.clone() },
-        problems: Some(telemetry.problems().list()),
+        problems: telemetry.problems().list(),
         storage: storage(telemetry, snapshot),
         memory: MemoryStatus {
             budget_bytes: snapshot.memory.budget_bytes,

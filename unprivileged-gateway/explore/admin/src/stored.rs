@@ -10,9 +10,7 @@ use crate::nodes::{Gathering, from_json};
 use crate::parameters::Query;
 use crate::{App, blocking};
 use api::StoredPage;
-use api::parameters::{
-    ArrivalPage, Parameters, Scope, StoredLogsParameters, StoredProfileParameters, StoredSpansParameters,
-};
+use api::parameters::{ArrivalPage, Parameters, ProfileParameters, Scope, StoredLogsParameters, StoredSpansParameters};
 use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
@@ -157,8 +155,8 @@ pub(super) async fn spans(State(app): State<Arc<App>>, Query(mut query): Query<S
     page(&app, "/api/v1/stored/spans", &query.encode(), records, position).await
 }
 
-pub(super) async fn profile(State(app): State<Arc<App>>, Query(query): Query<StoredProfileParameters>) -> ApiResult {
-    let search = profile_query(&app, &query.profiles);
+pub(super) async fn profile(State(app): State<Arc<App>>, Query(query): Query<ProfileParameters>) -> ApiResult {
+    let search = profile_query(&app, &query);
     require(&app, Signal::Profiles)?;
-    read(&app, move |storage| Ok(encode_profile(arrival::profile(storage, &search)?, query.profiles.format))).await?
+    read(&app, move |storage| Ok(encode_profile(arrival::profile(storage, &search)?, query.format))).await?
 }

@@ -4,9 +4,10 @@
 //! top` and scripts all show the same text. A backend's error text is truncated, and the client must escape it.
 
 use api::DroppedByRule;
+use model::drop_rule::DropRule;
 use model::signal::Signal;
 use std::collections::BTreeMap;
-use store::{AT_MOST, MAX_AGE, QUARANTINE_FULL, Role, WAL_FULL};
+use store::Role;
 use telemetry::{
     Condition, DestinationState, DestinationStatus, FailingTenant, Refusal, Rejection, Suspects, is_recent,
 };
@@ -36,7 +37,15 @@ pub(super) fn given_up(status: &DestinationStatus) -> u64 {
 pub(super) fn dropped_by(status: &DestinationStatus) -> Vec<DroppedByRule> {
     let mut sums: BTreeMap<(&String, bool), u64> = BTreeMap::new();
     for ledger in &status.ledgers {
-        let is_loss = |rule: &str| [AT_MOST, MAX_AGE, WAL_FULL, QUARANTINE_FULL].contains(&rule);
+        let is_loss = |rule: &str| {
+            [
+                DropRule::AtMost.name(),
+                DropRule::MaxAge.name(),
+                DropRule::WalFull.name(),
+                DropRule::QuarantineFull.name(),
+            ]
+            .contains(&rule)
+        };
         let own = ledger.dropped.iter().map(|(rule, records)| ((rule, is_loss(rule)), records));
         let stages = ledger.processed.iter().map(|(stage, records)| ((stage, false), records));
         for (key, n) in own.chain(stages).filter(|(_, records)| **records > 0) {
@@ -217,6 +226,7 @@ mod tests {
             url: String::new(),
             host: String::new(),
             tenant: String::new(),
+            ..DestinationInfo::default()
         };
         DestinationStatus {
             info: Arc::new(info),
@@ -354,16 +364,17 @@ mod tests {
         assert_eq!(
             summary_with(|s| {
                 idle(s);
-                s.ledgers[0].dropped = [(MAX_AGE, 1_000), (QUARANTINE_FULL, 200), ("intake_off", 5)]
-                    .map(|(rule, records)| (rule.to_owned(), records))
-                    .into();
+                s.ledgers[0].dropped =
+                    [(DropRule::MaxAge.name(), 1_000), (DropRule::QuarantineFull.name(), 200), ("intake_off", 5)]
+                        .map(|(rule, records)| (rule.to_owned(), records))
+                        .into();
             }),
             "no backlog; 1,200 records dropped permanently"
         );
         assert_eq!(
             summary_with(|s| {
                 idle(s);
-                s.ledgers[0].dropped = [(AT_MOST.to_owned(), 1)].into();
+                s.ledgers[0].dropped = [(DropRule::AtMost.name().to_owned(), 1)].into();
             }),
             "no backlog; 1 record dropped permanently"
         );

@@ -10,9 +10,10 @@ use config::Config;
 use deliver::replay::quarantine::replay;
 use deliver::replay::retained::{self, TimeRange};
 use http::StatusCode;
+use model::drop_rule::DropRule;
 use model::signal::Signal;
 use std::sync::Arc;
-use store::operations::{FORGET_RULE, ForgetError, ReadError, listed, signal_of};
+use store::operations::{ForgetError, ReadError, listed, signal_of};
 use store::process::Stages;
 use store::quarantine::{Selection, preview_purge};
 use store::{Releases, Storage, Store};
@@ -101,7 +102,7 @@ impl WalAdmin for StoreAdmin {
                 "destination removed by `wal forget`; its backlog was deleted"
             );
             if let Some(signal) = signal_of(&backlog.log) {
-                self.telemetry.dropped(signal, FORGET_RULE, backlog.records);
+                self.telemetry.dropped(signal, DropRule::Forget.name(), backlog.records);
             }
         }
         Ok(ForgetResponse::new(id.as_str(), dropped))

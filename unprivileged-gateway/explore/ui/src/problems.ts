@@ -14,7 +14,7 @@ export interface Headline {
 }
 
 /** During an upgrade, the status may come from a replica that has no list. */
-export const problemsOf = (status: StatusResponse): Problem[] => status.problems?.problems ?? [];
+export const problemsOf = (status: StatusResponse): Problem[] => status.problems.problems;
 
 /** Red is reserved for records that are lost or refused, or soon will be. */
 export function stateOf(problems: readonly Problem[]): State {
@@ -23,8 +23,6 @@ export function stateOf(problems: readonly Problem[]): State {
 }
 
 export function headline(status: StatusResponse): Headline {
-  if (!status.problems) return { state: 'off', word: 'Earlier version', badge: '' };
-
   const { problems, omitted } = status.problems;
   const count = problems.length + omitted;
   if (count > 0) {

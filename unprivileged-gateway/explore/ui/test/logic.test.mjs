@@ -99,7 +99,6 @@ test('an empty list means that all is delivered only if the gateway is ready, co
   assert.equal(it.headline(status('first')).word, 'No destination');
   assert.equal(word({ ready: { ok: false, why: ['starting'] } }), 'Not ready');
   assert.equal(word({ is_asking_nodes: true }), 'Checking other nodes');
-  assert.equal(word({ problems: undefined }), 'Earlier version');
 });
 
 test('a destination has the colour of its problems, and is red if it is down while the WAL is at risk', () => {

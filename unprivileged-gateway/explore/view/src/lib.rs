@@ -48,7 +48,7 @@ pub use logs::{LINES_MAX, LineId, LogFilter, LogQuery};
 pub use metrics::{BadSelector, NAMES_MAX, POINTS_MAX, RESPONSE_SERIES_MAX, RangeQuery, SelectedSeries, Selector, Sum};
 pub use patterns::{PatternFilter, Patterns, TREND_POINTS};
 pub use profiles::{ExportError, GROUPS_MAX, MergedProfile, NODES_MAX, PROCESSES_MAX, ProfileQuery};
-pub use search::{explain, has_operators, level_named};
+pub use search::{explain, level_named};
 pub use services::changes::{Observed, STATUS_KEYS, compare};
 pub use services::combined::{COUNTS_VERSION, InvalidCounts, LiveQuery, ServiceCounts};
 pub use services::evidence::{Evidence, WantedTraces};

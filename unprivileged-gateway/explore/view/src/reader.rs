@@ -58,7 +58,7 @@ impl Readers {
         if let Some(view) = &view {
             // The view shows the same series that the first remote-write destination gets.
             let config = config.load();
-            let mut options = config.translate_options(config.send.remote_write.values().next());
+            let mut options = config.first_translate_options();
             let is_member = config.cluster.as_ref().is_some_and(|cluster| cluster.enabled);
             options.member = is_member.then(|| store.directory().node().to_string());
             view.translate_with(options);

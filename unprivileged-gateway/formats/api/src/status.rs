@@ -10,8 +10,7 @@ deserializable!(
         pub node: NodeStatus,
         pub ready: Readiness,
         /// The problems of this gateway, and with `nodes` those of all nodes.
-        #[cfg_attr(test, schemars(with = "ProblemList"))]
-        pub problems: Option<ProblemList>,
+        pub problems: ProblemList,
         pub storage: StorageStatus,
         pub memory: MemoryStatus,
         /// The status of each of the four signals, by its name.
@@ -90,10 +89,7 @@ deserializable!(
 
     /// One node's part of [`AllNodes`].
     pub struct NodeHealth {
-        /// The most urgent problem.
-        pub problem: Option<NodeProblem>,
-        /// It is null from a version that has no list of problems.
-        pub problems: Option<ProblemList>,
+        pub problems: ProblemList,
         /// The edges that are connected to this member.
         pub edges: Vec<FleetNode>,
         pub targets: TargetCounts,

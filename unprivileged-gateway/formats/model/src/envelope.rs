@@ -24,6 +24,9 @@ use crate::record_limit::{self, TOO_MANY_RECORDS};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 
+/// The [`IntakeMetadata::peer`] of the frames of a journal.
+pub const JOURNAL_PEER: &str = "journal";
+
 /// The format of the raw bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
@@ -177,7 +180,7 @@ impl IntakeMetadata {
             (Some(file), _) => crate::file_roots::source_name(&file.root),
             (None, FrameKind::Series) if self.is_pushed() => "remote_write".into(),
             (None, FrameKind::Series) => "scrape".into(),
-            (None, _) if ["journal", "probe"].contains(&self.peer.as_str()) => self.peer.as_str().into(),
+            (None, _) if [JOURNAL_PEER, "probe"].contains(&self.peer.as_str()) => self.peer.as_str().into(),
             (None, _) => "otlp".into(),
         }
     }

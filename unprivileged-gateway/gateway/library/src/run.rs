@@ -210,8 +210,8 @@ fn open_peer_services(
     budget: &Budget,
     http_address: SocketAddr,
 ) -> Result<PeerServices, Failure> {
-    let cluster_auth = edge::ClusterAuth::open(active_config.clone())
-        .map_err(|e| Failure(Exit::Config, format!("cluster.key_file: {e}")))?;
+    let cluster_auth =
+        edge::ClusterAuth::open(config).map_err(|e| Failure(Exit::Config, format!("cluster.key_file: {e}")))?;
     let edges = EdgeRegistry::open(&config.storage.path, telemetry.clone());
     let edges = edges.map_err(|error| Failure(Exit::Storage, error.to_string()))?;
     let queries = Queries::with_edges(storage.store.directory().node(), cluster_auth.clone(), edges);

@@ -289,6 +289,7 @@ fn merge_health(all: &mut Condition, one: Health) {
     }
 
     all.is_quarantine_full |= one.is_quarantine_full;
+    all.is_disk_unreadable |= one.is_disk_unreadable;
     all.accepted_at_ms = all.accepted_at_ms.max(one.accepted_at_ms);
     all.limited.extend(one.limited);
     for tenant in one.failing_tenants {

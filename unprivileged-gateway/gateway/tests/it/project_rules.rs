@@ -224,6 +224,43 @@ fn unsafe_code_is_limited_to_the_allowed_files() {
     assert!(rejected_records.is_empty(), "{word} code outside the list: {rejected_records:?}");
 }
 
+/// Other code asks for the facts of `config::destination_kind`, so that a new kind needs no change there.
+#[test]
+fn a_kind_of_destination_is_named_only_in_its_own_files() {
+    /// These may name every kind: the two tables, the converter, and the sharing of the memory limit.
+    const ANY_KIND: [&str; 4] =
+        ["config/src/destination_kind/mod.rs", "deliver/src/kinds/mod.rs", "/convert/", "config/src/memory.rs"];
+    const FURTHER: [(&str, &str); 2] = [("edge", "peers/src/edge/send/"), ("prometheus", "receive/src/offer.rs")];
+    let mut files = Vec::new();
+    sources(&root().join("unprivileged-gateway"), "rs", &mut files);
+
+    let mut found = Vec::new();
+    for file in &files {
+        let path = file.strip_prefix(root()).expect("a file of the project").display().to_string();
+        if path.contains("/tests") || ANY_KIND.iter().any(|place| path.contains(place)) {
+            continue;
+        }
+        let text = std::fs::read_to_string(file).expect("a source file");
+        let code = text.split("#[cfg(test)]\nmod tests").next().unwrap_or_default();
+        for kind in config::DestinationKind::ALL {
+            let own = [format!("destination_kind/{kind}.rs"), format!("kinds/{kind}/")];
+            let is_further = FURTHER.iter().any(|(name, place)| *name == kind.name() && path.contains(place));
+            if is_further || own.iter().any(|place| path.contains(place)) {
+                continue;
+            }
+            let spellings = [
+                format!("DestinationKind::{kind:?}"),
+                format!("DestinationRef::{kind:?}"),
+                format!(".send.{kind}"),
+                format!("kind == \"{kind}\""),
+                format!("kind() == \"{kind}\""),
+            ];
+            found.extend(spellings.iter().filter(|it| code.contains(*it)).map(|it| format!("{path}: {it}")));
+        }
+    }
+    assert!(files.len() > 30 && found.is_empty(), "use a fact of the kind instead: {found:#?}");
+}
+
 #[test]
 fn the_architecture_page_is_short_and_names_files_that_exist() {
     let map = std::fs::read_to_string(root().join("ARCHITECTURE.md")).expect("ARCHITECTURE.md");

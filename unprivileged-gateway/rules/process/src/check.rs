@@ -2,7 +2,7 @@
 
 use crate::name::WrittenName;
 use crate::{Action, Pairs, Stage, StageSignal};
-use expression::notation::{Compiler, Finding, InDoubt, Place, Selector, Severity};
+use expression::notation::{Compiler, Finding, Place, Selector, Severity};
 use expression::{ATTRIBUTE_PREFIX, Condition, Level, Name};
 use logs::parse::{ORIGINAL_LINE, Parser, Settings};
 use model::pattern::Budget;
@@ -43,7 +43,6 @@ pub fn names_of(selector: &Selector, signal: Signal, context: Option<Level>) -> 
     let mut compiler = Compiler {
         signal,
         place: Place::Destination,
-        in_doubt: InDoubt::AsWritten,
         context,
         sources: None,
         budget: &mut Budget::default(),
@@ -71,9 +70,7 @@ impl<'a> StageValidator<'a> {
         budget: &'a mut Budget,
     ) -> StageValidator<'a> {
         let Stage { signal, context, .. } = stages[at];
-        let in_doubt = stages[at].action.in_doubt();
-        let compiler =
-            Compiler { signal: signal.signal(), place: Place::Stage, in_doubt, context, sources, budget, findings };
+        let compiler = Compiler { signal: signal.signal(), place: Place::Stage, context, sources, budget, findings };
         StageValidator { at, stages, compiler, parsers }
     }
 

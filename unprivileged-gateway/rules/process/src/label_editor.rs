@@ -6,6 +6,8 @@
 //! Invariant: a name finds what a condition with that name finds.
 
 use crate::name::WrittenName;
+use expression::{Name, Reads};
+use metrics::relabel::Rules;
 use metrics::series::{SERIES_BYTES_MAX, SERIES_LABELS_MAX};
 use model::aliases::ALIASES;
 use model::metric_names;
@@ -22,6 +24,21 @@ pub(crate) trait LabelStage {
     /// Whether it sees an OTLP data point as Prometheus does: with `__name__`, and with a resource that stays as it is.
     fn edits_points_as_series(&self) -> bool {
         false
+    }
+
+    /// Returns the fields whose values decide what it does.
+    fn reads(&self) -> Reads {
+        Reads::default()
+    }
+
+    /// Returns the labels by which it may drop a record, or `None` if it drops none.
+    fn drops_by(&self) -> Option<&[Name]> {
+        None
+    }
+
+    /// Returns rules that replace [`LabelStage::edit`] for a series, which has one layer and no other names.
+    fn rules_for_series(&self) -> Option<&Rules> {
+        None
     }
 }
 

@@ -64,7 +64,6 @@ pub use secrets::names::NamePattern;
 pub use tally::{Exceeded, RuleCounts, Step, StepResult, Tally};
 
 use expression::Condition;
-use expression::notation::InDoubt;
 use kinds::StageKind;
 use label_values::LabelValues;
 use logs::parse::Settings;
@@ -211,6 +210,15 @@ pub enum Action {
     Metric(MetricSettings),
     /// Replaces series with their sums.
     Sum(SumSettings),
+}
+
+/// What a rule does with a record for which its `where` is undecided.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum InDoubt {
+    /// What is unknown counts as empty.
+    AsWritten,
+    Selects,
+    Spares,
 }
 
 impl Action {

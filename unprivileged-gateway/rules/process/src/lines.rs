@@ -294,12 +294,6 @@ impl<'a> FileRules<'a> {
         self.joining
     }
 
-    /// Whether a rule may give the records a time, a stream or a text that the lines of the file do not show.
-    pub(crate) fn has_parser(&self) -> bool {
-        let parses = |stage: &FileStage<'_>| stage.selected != Selected::Nothing && stage.rule.kind.makes_fields();
-        self.joining.is_some() || self.stages.iter().any(parses)
-    }
-
     /// Applies the parser and the stages. Returns `false` if a stage drops the record.
     #[inline]
     pub fn apply(&self, draft: &mut Draft<'_>, tally: &mut Tally) -> bool {

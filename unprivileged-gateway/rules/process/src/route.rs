@@ -9,7 +9,7 @@
 use crate::forms::{FrameFields, GroupContext, LineRecord, OwnPart, SeriesLabels, SeriesRecord, WholeFrame};
 use crate::items::walk;
 use crate::{StageSignal, attributes, otlp, series};
-use expression::notation::{Compiler, Finding, InDoubt, Place, Selector, Severity};
+use expression::notation::{Compiler, Finding, Place, Selector, Severity};
 use expression::{Arena, Condition, Draft, Fault, Level, Name, Reads, Record};
 use model::attributes::ResourceAttributes;
 use model::edit::{EditError, FieldEdit, all, last};
@@ -173,20 +173,12 @@ impl Route {
     fn compile(settings: &RouteSettings, signal: Signal, sources: Option<&[String]>) -> (Route, Vec<Finding>) {
         let mut findings = Vec::new();
         let budget = &mut Budget::default();
-        let mut compiler = Compiler {
-            signal,
-            place: Place::Destination,
-            in_doubt: InDoubt::AsWritten,
-            context: None,
-            sources,
-            budget,
-            findings: &mut findings,
-        };
+        let mut compiler =
+            Compiler { signal, place: Place::Destination, context: None, sources, budget, findings: &mut findings };
         let mut selector = compiler.condition(&settings.selector).unwrap_or_default();
 
-        // A rule of `hold_back` is compiled like a stage that drops: in doubt, the record is sent.
+        // A rule of `hold_back` is compiled like a stage that drops.
         compiler.place = Place::Stage;
-        compiler.in_doubt = InDoubt::Spares;
         let rules = settings.held_back.iter().filter(|rule| rule.signal == signal);
         let held_back: Vec<Condition> = rules.filter_map(|rule| rule.compile(&mut compiler)).collect();
         if !held_back.is_empty() {
@@ -194,7 +186,6 @@ impl Route {
         }
 
         compiler.place = Place::TenantRule;
-        compiler.in_doubt = InDoubt::AsWritten;
         let rules = settings.tenant_rules.iter();
         let tenant_rules: Vec<_> =
             rules.filter_map(|(selector, name)| Some((compiler.condition(selector)?, name.clone()))).collect();

@@ -10,7 +10,7 @@ use crate::items::{EditResult, walk};
 use crate::release::Candidate;
 use crate::route::Part;
 use crate::{StageSignal, otlp};
-use expression::notation::{Compiler, Finding, InDoubt, Place, Selector};
+use expression::notation::{Compiler, Finding, Place, Selector};
 use expression::{Arena, Condition, Draft, Level, Map, Name, Value as Typed};
 use model::edit::{EditError, FieldEdit, all};
 use model::envelope::IntakeMetadata;
@@ -95,15 +95,7 @@ impl Summariser {
     pub fn new(tests: &[SpanTest], needs: Needs, findings: &mut Vec<Finding>) -> Summariser {
         let budget = &mut Budget::default();
         let signal = Signal::Traces;
-        let mut compiler = Compiler {
-            signal,
-            place: Place::Stage,
-            in_doubt: InDoubt::AsWritten,
-            context: None,
-            sources: None,
-            budget,
-            findings,
-        };
+        let mut compiler = Compiler { signal, place: Place::Stage, context: None, sources: None, budget, findings };
         let tests = tests.iter().map(|test| Compiled::new(test, &mut compiler)).collect();
         Summariser { tests, needs, service: Name::service(signal) }
     }

@@ -17,7 +17,6 @@ use logs::multiline::MAX_BYTES;
 use logs::parse::{Explanation, Failure, History, char_boundary};
 use logs::record::{Fields, Record, stored};
 use logs::time::timeline::Timeline;
-use model::envelope::FrameKind;
 use std::borrow::Cow;
 use std::sync::Arc;
 
@@ -44,8 +43,6 @@ struct Output {
     ready: Boundary,
     /// The end of the last batch.
     taken: u64,
-    /// Whether a parser was in use for any record in `stored`.
-    is_parsed: bool,
     /// Chooses the final time of each record whose parser reads times.
     timeline: Timeline,
     /// What the parser has learnt from each output stream's earlier records, by [`stream_index`].
@@ -104,19 +101,12 @@ pub struct Batch {
     /// The mark of the pipeline that its first record has passed; see [`crate::StagePipeline::with_mark`].
     pub mark: Arc<[u32]>,
     stored: Vec<u8>,
-    is_parsed: bool,
 }
 
 impl Batch {
-    /// Returns the kind and the body of the frame. Records that no parser has seen are written as lines if they can be,
-    /// so that older versions can read what a configuration of theirs produces.
-    pub fn into_frame(self) -> (FrameKind, Vec<u8>) {
-        if (!self.is_parsed || self.records == 0)
-            && let Some(lines) = stored::as_lines(&self.stored)
-        {
-            return (FrameKind::LogChunk, lines);
-        }
-        (FrameKind::LogRecords, self.stored)
+    /// Returns the body of a frame of the kind [`model::envelope::FrameKind::LogRecords`].
+    pub fn into_body(self) -> Vec<u8> {
+        self.stored
     }
 }
 
@@ -197,16 +187,14 @@ impl RecordStream {
         }
         let later = output.stored.split_off(stored_len);
         let stored = std::mem::replace(&mut output.stored, later);
-        let is_parsed = output.is_parsed;
         output.ready = Boundary { position: end, stored_len: 0, records: 0 };
         output.taken = end;
         output.records -= records;
         // The flag stays set for the records after the boundary, if there are any.
-        output.is_parsed &= output.records > 0;
         let (earlier_mark, earlier_len) = &mut output.earlier_mark;
         let mark = if *earlier_len > 0 { earlier_mark.clone() } else { output.mark.clone() };
         *earlier_len = earlier_len.saturating_sub(stored_len);
-        Some(Batch { end, records, tally: output.tally.take(), mark, stored, is_parsed })
+        Some(Batch { end, records, tally: output.tally.take(), mark, stored })
     }
 }
 
@@ -221,7 +209,6 @@ struct Progress {
 struct Sink<'s, 'r> {
     output: &'s mut Output,
     rules: &'s FileRules<'r>,
-    has_parser: bool,
 }
 
 impl<'s, 'r> Sink<'s, 'r> {
@@ -231,7 +218,7 @@ impl<'s, 'r> Sink<'s, 'r> {
             let oldest = if output.earlier_mark.1 > 0 { output.earlier_mark.0.clone() } else { previous };
             output.earlier_mark = (oldest, output.stored.len());
         }
-        Sink { output, has_parser: rules.has_parser(), rules }
+        Sink { output, rules }
     }
 
     fn write(&mut self, record: &Record<'_>) {
@@ -242,7 +229,6 @@ impl<'s, 'r> Sink<'s, 'r> {
     /// Gives a record that the stages have kept its final time, and writes it.
     #[inline]
     fn write_kept(&mut self, draft: &mut Draft<'_>, progress: &mut Progress) {
-        self.output.is_parsed |= self.has_parser;
         if draft.wants_time {
             draft.record.at = self.output.timeline.place(draft.own_time, draft.reference);
         }

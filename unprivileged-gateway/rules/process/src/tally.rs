@@ -1,8 +1,8 @@
 //! Counts what the rules did to the records of a request or a file. The caller reports it once the rest is stored.
 
+use crate::InDoubt;
 use crate::effect::Effect;
 use crate::{ErrorMode, Rule};
-use expression::notation::InDoubt;
 use expression::{Condition, Fault, Record};
 use logs::parse::Failure;
 use metrics::derived::Measurements;

@@ -68,12 +68,11 @@ impl Config {
     }
 
     fn each_plain_secret(&mut self, visit: Visit<'_>) {
-        for (url, common) in self.send.secret_parts() {
-            visit(PlainSecret::Url(url));
+        for (addresses, common) in self.send.secret_parts() {
+            for address in addresses {
+                visit(PlainSecret::Url(address));
+            }
             visit_common(common, visit);
-        }
-        for address in self.send.edge.values_mut().flat_map(|edge| &mut edge.tcp_endpoint) {
-            visit(PlainSecret::Url(address));
         }
         if let Some(scrape) = &mut self.scrape {
             for job in scrape.listed.values_mut() {

@@ -16,6 +16,7 @@
 mod azure;
 mod azure_defaults;
 pub mod check;
+mod checker;
 mod cluster;
 mod conditions;
 mod connection;
@@ -43,7 +44,6 @@ mod memory;
 mod misread;
 mod node_logs;
 mod oauth2;
-mod offer;
 mod parse;
 mod pod_metadata;
 mod print;
@@ -52,7 +52,6 @@ mod profiles;
 mod proxy_url;
 mod receiver;
 mod relabel;
-mod remote_write;
 pub mod restart_only;
 mod routing;
 mod sampling_policies;
@@ -91,12 +90,15 @@ pub use connection::{ClientTls, IpFamily, ProxyChoice, Route, TlsVersion, split_
 pub use container_rules::ContainerRules;
 pub use credential::{Credential, CredentialSecret};
 pub use derived_stages::{StageMetric, StageSum};
-pub use destination::{
-    Common, Compression, DestinationTls, LineFormat, Loki, LokiLimits, OnQuarantineFull, OnRemove, OnWalFull,
-    OtlpDestination, OtlpLimits, Protocol, Pyroscope, PyroscopeLimits, StartAt, served_signals,
-};
+pub use destination::{Common, DestinationTls, OnQuarantineFull, OnRemove, OnWalFull, StartAt};
+pub use destination_kind::edge::{Congestion, EdgeDestination, EdgeTransport};
+pub use destination_kind::loki::{LineFormat, Loki, LokiLimits};
+pub use destination_kind::otlp::{Compression, OtlpDestination, OtlpLimits, Protocol, served_signals};
+pub use destination_kind::prometheus::{OFFER_PATH, Offer, OfferSettings};
+pub use destination_kind::pyroscope::{Pyroscope, PyroscopeLimits};
+pub use destination_kind::remote_write::{RemoteWrite, RemoteWriteLimits};
 pub use destination_kind::{DestinationKind, DestinationRef, DestinationSettings, Destinations};
-pub use edge::{Congestion, EDGE_PORT, EdgeDestination, EdgeJoin, EdgeReceiver, EdgeTransport};
+pub use edge::{EDGE_PORT, EdgeJoin, EdgeReceiver};
 pub use file_version::FileVersion;
 pub use finding::{Finding, Findings, Severity};
 pub use ipc::no_break_space;
@@ -125,9 +127,7 @@ pub use host_metrics::{ContainerMetrics, HostMetrics, OwnMetrics};
 pub use known_secrets::PARAMETER_LABEL_PREFIX;
 pub use memory::{BUDGET_BYTES_DEFAULT, Memory};
 pub use oauth2::OAuth2;
-pub use offer::{OFFER_PATH, Offer, OfferSettings};
 pub use relabel::{Relabel, RelabelAction, read_rules};
-pub use remote_write::{RemoteWrite, RemoteWriteLimits};
 pub use routing::{HoldBack, Repeats, Routing, Tenant, TenantChoice};
 pub use schema::published as schema;
 pub use scrape::{
@@ -220,15 +220,6 @@ pub struct Config {
     /// disabled unless this section is present.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub local_view: Option<LocalView>,
-}
-
-impl Config {
-    /// Returns the destinations that send unencrypted because of `tls: off`. They are logged at startup.
-    pub fn sent_without_tls(&self) -> Vec<String> {
-        let off = |to: &&OtlpDestination| to.common.tls == Some(DestinationTls::Off) && !to.endpoint.contains("://");
-        let named = self.send.otlp.iter().filter(|(_, to)| off(to));
-        named.map(|(name, to)| format!("send.otlp.{name} ({})", mask_url(&to.endpoint))).collect()
-    }
 }
 
 /// The name of this gateway, and how late its records may be.

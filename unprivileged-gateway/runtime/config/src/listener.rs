@@ -31,7 +31,7 @@ impl Config {
             all.extend(addresses.into_iter().map(|(key, address)| tcp(key, address, Some(access.clone()))));
         }
         all.extend(self.receive.other_listeners());
-        for (name, offer) in &self.send.prometheus {
+        for (name, offer) in self.send.offers() {
             let access = offer.settings.receiver(name).access;
             let key = format!("{}.listen", access.section).into();
             all.push(Listener { key, ..tcp("", offer.settings.listen, Some(access)) });

@@ -4,7 +4,7 @@
 
 use crate::load::Loaded;
 use crate::source::{Layer, Place};
-use crate::validate::join;
+use crate::yaml_tree::join;
 use crate::yaml_tree::{Node, Value};
 use api::ConfigValue;
 use serde_json::Value as Json;

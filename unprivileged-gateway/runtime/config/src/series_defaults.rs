@@ -1,5 +1,6 @@
 //! Finds the OTLP destinations whose `series` is `true` by default, because scraped series would otherwise go nowhere.
 
+use crate::DestinationKind;
 use crate::yaml_tree::{Entry, Node, Value};
 
 /// The sections that may yield series, which are not OTLP.
@@ -13,8 +14,9 @@ pub(crate) fn needed(tree: &Node) -> Vec<String> {
         entries.filter(|entry| matches!(entry.node.value, Value::Map(_)) && has_metrics(&entry.node))
     };
     let states_series = |to: &Entry| to.node.entry("series").is_some_and(|series| is_text(&series.node, "true"));
-    let is_taken = ["remote_write", "prometheus", "edge"].iter().any(|kind| destinations(kind).next().is_some())
-        || destinations("otlp").any(states_series);
+    let mut kinds = DestinationKind::ALL.iter().filter(|kind| kind.facts().takes_series);
+    let is_taken =
+        kinds.any(|kind| destinations(kind.name()).next().is_some()) || destinations("otlp").any(states_series);
 
     if !has_series || is_taken {
         return Vec::new();

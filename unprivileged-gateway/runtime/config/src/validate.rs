@@ -8,6 +8,7 @@ use crate::finding::{BoundedFindings, Finding, Severity};
 use crate::mask::{may_hold_credential, safe_key, word_of};
 use crate::schema::{self, Field, Form, Schema, list_of};
 use crate::suggest::nearest;
+use crate::yaml_tree::join;
 use crate::yaml_tree::{Entry, Node, Scalar, Value};
 use model::quantity::InvalidQuantity;
 use serde_json::{Map, Value as Json};
@@ -45,10 +46,6 @@ struct Walk {
     partial: bool,
     invalid_paths: BTreeSet<String>,
     findings: BoundedFindings,
-}
-
-pub(super) fn join(path: &str, key: &str) -> String {
-    if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") }
 }
 
 /// Whether a map of names begins with a setting of its members, as `loki: { url: ... }` does.

@@ -3,13 +3,14 @@
 //! If Alloy counts something that cannot happen here, such as a full queue, the series exists and stays at zero. Queue
 //! size and capacity are both given in bytes of the WAL, so their ratio is correct.
 
-use crate::destination::{Destination, NOT_OTLP};
-use crate::destination_info::ExportProtocol;
+use crate::destination::Destination;
 use crate::exposition::{Family, Labels};
 use crate::labels::{component, with};
 use crate::memory::memory_bytes;
 use crate::source::Source;
 use crate::{Arc, DestinationStatus, LedgerSnapshot, StatusSnapshot, Telemetry, remote_storage_families};
+use model::destination::ExportProtocol;
+use model::drop_rule::DropRule;
 use model::signal::Signal;
 
 const RECEIVER_ID: &str = "otelcol.receiver.otlp.default";
@@ -267,7 +268,8 @@ fn exporters(snapshot: &StatusSnapshot) -> Vec<Family> {
             let labels = || with(component(&id), &[("exporter", &exporter)]);
             sent.count(labels(), ledger.sent);
             // Scraped series are skipped because they are not OTLP, which is not a failure of the exporter.
-            let dropped = ledger.dropped_records() - ledger.dropped.get(NOT_OTLP).copied().unwrap_or_default();
+            let dropped = ledger.dropped_records()
+                - ledger.dropped.get(DropRule::SeriesNotOtlp.name()).copied().unwrap_or_default();
             failed.count(labels(), ledger.quarantined_records() + dropped + ledger.damaged);
             enqueue.count(labels(), 0);
             let labels = || with(component(&id), &[("data_type", names.data_type), ("exporter", &exporter)]);

@@ -3,10 +3,11 @@
 //! The cursor is moved and the counters are read under one lock, so a record is counted exactly once. The closure that
 //! moves the cursor must not do I/O.
 
-use crate::destination_info::{DestinationInfo, ExportProtocol, Pace, RECENT_S, Request};
+use crate::destination_info::{DestinationInfo, Pace, RECENT_S, Request};
 use crate::histogram::Histogram;
 use crate::remote_storage::RemoteStorage;
 use crate::snapshot::{BacklogTotals, LedgerSnapshot, RecordsAndBytes};
+use model::destination::ExportProtocol;
 use model::signal::Signal;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
@@ -249,6 +250,3 @@ impl Destination {
         ledger
     }
 }
-
-/// The rule under which scraped series are dropped for an OTLP destination that does not convert them.
-pub const NOT_OTLP: &str = "series_not_otlp";

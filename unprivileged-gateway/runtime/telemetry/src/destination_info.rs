@@ -2,25 +2,18 @@
 //!
 //! These are plain values without shared state.
 
+use model::destination::{DestinationClass, ExportProtocol};
 use model::signal::Signal;
-
-/// A destination's protocol, which determines the Alloy metric names that it is also exported under.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ExportProtocol {
-    LokiPush,
-    OtlpGrpc,
-    OtlpHttp,
-    PyroscopePush,
-    RemoteWrite,
-    /// Alloy has no such protocol, or the destination is the local view or is no longer configured.
-    None,
-}
+use std::time::Duration;
 
 /// A destination's identity, which does not change after registration.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DestinationInfo {
-    /// One of `loki`, `otlp`, `pyroscope`, `remote_write`, `prometheus`, `edge` and `view`.
+    /// Its key below `send`, or `view`.
     pub kind: String,
+    pub class: DestinationClass,
+    /// For how long its records may wait while nothing is wrong.
+    pub allowed_delay: Duration,
     pub name: String,
     pub wire: ExportProtocol,
     pub signals: Vec<Signal>,
@@ -34,15 +27,7 @@ pub struct DestinationInfo {
 impl DestinationInfo {
     /// Describes a destination that is registered in a WAL but no longer configured.
     pub fn orphan(kind: &str, name: &str, signals: Vec<Signal>) -> DestinationInfo {
-        DestinationInfo {
-            kind: kind.to_owned(),
-            name: name.to_owned(),
-            wire: ExportProtocol::None,
-            signals,
-            url: String::new(),
-            host: String::new(),
-            tenant: String::new(),
-        }
+        DestinationInfo { kind: kind.to_owned(), name: name.to_owned(), signals, ..DestinationInfo::default() }
     }
 
     /// Returns `kind/name`, the value of the `destination` label.
@@ -57,7 +42,7 @@ impl DestinationInfo {
             ExportProtocol::OtlpGrpc => Some(format!("otelcol.exporter.otlp.{}", self.name)),
             ExportProtocol::OtlpHttp => Some(format!("otelcol.exporter.otlphttp.{}", self.name)),
             ExportProtocol::PyroscopePush => Some(format!("pyroscope.write.{}", self.name)),
-            ExportProtocol::RemoteWrite if self.kind == "prometheus" => Some(self.label()),
+            ExportProtocol::RemoteWrite if self.class == DestinationClass::Listener => Some(self.label()),
             ExportProtocol::RemoteWrite => Some(format!("prometheus.remote_write.{}", self.name)),
             ExportProtocol::None => None,
         }

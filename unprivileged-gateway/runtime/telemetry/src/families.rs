@@ -188,6 +188,10 @@ fn waiting(snapshot: &StatusSnapshot) -> Vec<Family> {
         "bulkhead_oldest_waiting_seconds",
         "Age of the oldest record in the backlog, or 0 if it is empty.",
     );
+    let mut allowed = Family::gauge(
+        "bulkhead_allowed_delay_seconds",
+        "Time for which the records of a healthy destination may wait, because of `node.max_delay` and its kind.",
+    );
     let mut suspects = Family::gauge(
         "bulkhead_destination_suspect_records",
         "Records that the destination keeps failing on while it accepts others. Later records may be blocked behind \
@@ -219,6 +223,7 @@ fn waiting(snapshot: &StatusSnapshot) -> Vec<Family> {
             records.count(ledger_labels(ledger.signal, &name), ledger.waiting.records);
             bytes.count(ledger_labels(ledger.signal, &name), ledger.waiting.bytes);
             oldest.real(ledger_labels(ledger.signal, &name), ledger.waiting.oldest_age_s);
+            allowed.real(ledger_labels(ledger.signal, &name), destination.info.allowed_delay.as_secs_f64());
         }
     }
     let mut backlog = Family::gauge(
@@ -227,7 +232,7 @@ fn waiting(snapshot: &StatusSnapshot) -> Vec<Family> {
          autoscalers.",
     );
     backlog.real(vec![], snapshot.backlog_seconds());
-    vec![records, bytes, oldest, backlog, suspects, limited, tenants, configured]
+    vec![records, bytes, oldest, allowed, backlog, suspects, limited, tenants, configured]
 }
 
 /// Exports the states that persist until an operator acts.

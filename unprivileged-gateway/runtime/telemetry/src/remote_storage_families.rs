@@ -1,12 +1,13 @@
 //! Exports the remote-write counters of [`RemoteStorage`] under Prometheus' names.
 
 use crate::destination::Destination;
-use crate::destination_info::ExportProtocol;
 use crate::exposition::{Family, Labels};
 use crate::labels::{component, with};
 use crate::remote_storage::{CountsByType, RemoteStorage};
 use crate::{LedgerSnapshot, StatusSnapshot};
-use metrics::remote_write::{CUSTOM_BUCKETS_DROPPED, HISTOGRAMS_OFF, RELABELLED};
+use metrics::remote_write::CUSTOM_BUCKETS_DROPPED;
+use model::destination::ExportProtocol;
+use model::drop_rule::DropRule;
 use model::signal::Signal;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -54,10 +55,11 @@ const REASONS: [&str; 4] = ["too_old", "dropped_series", "unintentionally_droppe
 
 /// Returns the `reason` label and the data type of the items that `rule` drops.
 fn reason_of(rule: &str) -> (&str, usize) {
-    match rule {
-        RELABELLED => ("dropped_series", SAMPLES),
-        CUSTOM_BUCKETS_DROPPED | HISTOGRAMS_OFF => (rule, HISTOGRAMS),
-        rule => (rule, SAMPLES),
+    match DropRule::from_name(rule) {
+        Some(DropRule::WriteRelabel) => ("dropped_series", SAMPLES),
+        Some(DropRule::NativeHistogramsOff) => (rule, HISTOGRAMS),
+        _ if rule == CUSTOM_BUCKETS_DROPPED => (rule, HISTOGRAMS),
+        _ => (rule, SAMPLES),
     }
 }
 

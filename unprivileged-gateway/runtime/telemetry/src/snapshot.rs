@@ -240,6 +240,8 @@ pub struct Condition {
     pub refusal: Option<Refusal>,
     /// Whether delivery has stopped because rejected records do not fit into the quarantine.
     pub is_quarantine_full: bool,
+    /// Whether the last failure was one of the gateway's own disk.
+    pub is_disk_unreadable: bool,
     /// This is `None` if there were no recent requests.
     pub pace: Option<Pace>,
 }

@@ -4,7 +4,8 @@
 //! failed ones. A push is the child of the sampled commit that contains its last record. Spans go only to the local
 //! view, so they cause no further commits or pushes.
 
-use crate::destination_info::{DestinationInfo, ExportProtocol, Request};
+use crate::destination_info::{DestinationInfo, Request};
+use model::destination::ExportProtocol;
 use otlp_types::common::any_value::Value;
 use otlp_types::common::{AnyValue, InstrumentationScope, KeyValue, Resource};
 use otlp_types::trace::span::SpanKind;
@@ -267,6 +268,7 @@ mod tests {
             url: "http://127.0.0.1:3100".to_owned(),
             host: "127.0.0.1:3100".to_owned(),
             tenant: String::new(),
+            ..DestinationInfo::default()
         }
     }
 

@@ -14,6 +14,7 @@ fn loki(name: &str) -> DestinationInfo {
         url: "http://127.0.0.1:3100/loki/api/v1/push".to_owned(),
         host: "127.0.0.1:3100".to_owned(),
         tenant: "demo".to_owned(),
+        ..DestinationInfo::default()
     }
 }
 

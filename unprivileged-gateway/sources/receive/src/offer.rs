@@ -237,8 +237,7 @@ pub(crate) struct OfferListener {
 
 impl OfferListener {
     pub(crate) fn all(config: &Config) -> impl Iterator<Item = OfferListener> {
-        let offers = config.send.prometheus.iter();
-        offers.map(|(name, offer)| OfferListener { name: name.clone(), settings: offer.settings.clone() })
+        config.send.offers().map(|(name, offer)| OfferListener { name: name.clone(), settings: offer.settings.clone() })
     }
 }
 

@@ -7,12 +7,14 @@ use crate::confirmed::{Confirmed, Scope};
 use crate::incoming::RefusalReason;
 use crate::moved_targets::MovedTargets;
 use crate::recipient::Recipient;
-use crate::saved_state::{CANNOT_READ, READ_RETRY_DELAY};
+use crate::saved_state::READ_RETRY_DELAY;
 use crate::unset_clock::UnsetClock;
-use crate::{CursorStep, DropRule, INTAKE_OFF, Ledger, Outcome, Outlet, QUARANTINE_FULL};
+use crate::{CursorStep, Floor, Ledger, Outcome, Outlet};
 use crate::{QuarantineItem, QuarantineLog, Store};
-use config::{DestinationKind, DestinationRef, OnQuarantineFull, OnWalFull};
+use config::{DestinationRef, OnQuarantineFull, OnWalFull};
 use logs::chunk::FileLabels;
+use model::destination::DestinationClass;
+use model::drop_rule::DropRule;
 use model::signal::Signal;
 use retry::Backoff;
 use std::borrow::Cow;
@@ -40,7 +42,7 @@ pub struct BacklogSettings {
 
 impl BacklogSettings {
     pub fn of(to: DestinationRef<'_>, files: &FileLabels) -> BacklogSettings {
-        let is_backend = to.kind() != DestinationKind::Prometheus;
+        let is_backend = to.class() != DestinationClass::Listener;
         BacklogSettings {
             scope: is_backend.then(|| Arc::new(Scope::of(to, files))),
             on_wal_full: to.common().on_wal_full,
@@ -104,7 +106,7 @@ impl Backlog {
             self.ledger.acts_in(READ_RETRY_DELAY);
             return None;
         }
-        let report = |error: &_| self.ledger.failed(format!("{CANNOT_READ} the WAL: {error}"), READ_RETRY_DELAY);
+        let report = |error: &_| self.ledger.failed_to_read("the WAL", error, READ_RETRY_DELAY);
         let mut batch = reader.read(bytes).inspect_err(report).ok()?;
 
         let Some(held_at) = batch.frames.iter_mut().position(|frame| !self.prepare(frame, purpose)) else {
@@ -159,8 +161,7 @@ impl Backlog {
 
     /// Returns the outcome of a frame that a rule such as `max_age` drops, or whose records have been moved.
     pub fn expired(&self, seq: u64) -> Option<Outcome> {
-        let rule = self.ledger.drop_rule(seq)?;
-        Some(if rule == DropRule::Moved.name() { Outcome::Unwanted } else { Outcome::Dropped(rule) })
+        self.ledger.floor_above(seq).map(Floor::outcome)
     }
 
     pub fn drops_if_quarantine_is_full(&self) -> bool {
@@ -239,7 +240,7 @@ impl Backlog {
         if item.is_kept() {
             Outcome::Quarantined(item.reason)
         } else {
-            self.expired(last_frame).unwrap_or(Outcome::Dropped(QUARANTINE_FULL))
+            self.expired(last_frame).unwrap_or(Outcome::Dropped(DropRule::QuarantineFull.name()))
         }
     }
 }
@@ -252,7 +253,7 @@ pub fn exclusion(recipient: &Recipient, frame: &mut Frame) -> Option<Outcome> {
     if recipient.is_foreign(frame) || frame.was_delivered(recipient.id()) {
         Some(Outcome::Unwanted)
     } else if frame.is_done(recipient.id()) {
-        Some(Outcome::Dropped(INTAKE_OFF))
+        Some(Outcome::Dropped(DropRule::IntakeOff.name()))
     } else {
         None
     }

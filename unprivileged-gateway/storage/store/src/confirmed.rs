@@ -40,7 +40,7 @@ impl Scope {
         let Routing { selector, release_ignores, hold_back, repeats, .. } = to.routing();
         let routing = Routing { selector, release_ignores, hold_back, repeats, ..Routing::default() };
         let labels = if routing.route().is_some() { files.files.clone() } else { SourceLabels::new() };
-        let writer = to.series_writer().map(|writer| {
+        let writer = to.facts().series_writer.map(|writer| {
             let labels = if writer.write_relabel.is_empty() { None } else { Some(&writer.external_labels) };
             (labels, &writer.write_relabel, writer.native_histograms)
         });

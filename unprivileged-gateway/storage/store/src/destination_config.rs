@@ -1,9 +1,9 @@
 //! Derives from the configuration the destinations of each signal and the labels of their ledgers.
 
 use crate::{Role, view_id};
-use config::{Common, Config, DestinationKind, DestinationRef, Protocol, mask_url};
+use config::{Common, Config, mask_url};
 use model::signal::Signal;
-use telemetry::{DestinationInfo, ExportProtocol};
+use telemetry::DestinationInfo;
 use wal::{Destination, DestinationId, OnRemove, StartAt};
 
 /// Returns the configured destinations of a signal, including the local view and the samplers.
@@ -66,19 +66,21 @@ pub(super) fn info_of(config: &Config, id: &DestinationId, signal: Signal) -> De
             orphan
         };
     };
-    let wire = match to {
-        DestinationRef::Loki(_) => ExportProtocol::LokiPush,
-        DestinationRef::Otlp(_) if !to.signals().contains(&signal) => return orphan,
-        DestinationRef::Otlp(otlp) if otlp.protocol == Protocol::Grpc => ExportProtocol::OtlpGrpc,
-        DestinationRef::Otlp(_) => ExportProtocol::OtlpHttp,
-        DestinationRef::Pyroscope(_) => ExportProtocol::PyroscopePush,
-        DestinationRef::RemoteWrite(_) | DestinationRef::Prometheus(_) => ExportProtocol::RemoteWrite,
-        // Alloy has no metrics for the other kinds.
-        _ => ExportProtocol::None,
-    };
+    if !to.signals().contains(&signal) {
+        return orphan;
+    }
     let url = mask_url(&to.url());
     let tenant = to.tenant().unwrap_or_default().to_owned();
-    DestinationInfo { wire, signals: to.signals().to_vec(), host: host(&url), url, tenant, ..orphan }
+    DestinationInfo {
+        class: to.class(),
+        allowed_delay: config.node.max_delay + to.facts().holds_records_for,
+        wire: to.facts().protocol,
+        signals: to.signals().to_vec(),
+        host: host(&url),
+        url,
+        tenant,
+        ..orphan
+    }
 }
 
 /// Returns the `host:port` part of a URL.
@@ -87,9 +89,6 @@ fn host(url: &str) -> String {
     let authority = rest.split(['/', '?']).next().unwrap_or_default();
     authority.rsplit('@').next().unwrap_or_default().to_owned()
 }
-
-/// The kind of the destinations under `send.edge`.
-pub const KIND: &str = DestinationKind::Edge.name();
 
 #[cfg(test)]
 mod tests {

@@ -14,7 +14,8 @@ use crate::handed_rules::HandedRules;
 use crate::incoming::{Refusal, RefusalReason, unavailable};
 use crate::ledger::{CursorStep, Outcome};
 use crate::reader::progress::ProgressFiles;
-use crate::{CannotHide, INTAKE_OFF, Releases, Role, SignalLog, Store};
+use crate::{CannotHide, Releases, Role, SignalLog, Store};
+use model::drop_rule::DropRule;
 use model::signal::Signal;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -229,7 +230,7 @@ impl<'a> Outgoing<'a> {
             step.extend(upto, items);
             step.counts.add(Outcome::Sent, sent, bytes);
             step.counts.add(Outcome::Damaged, damaged, 0);
-            step.counts.add(Outcome::Dropped(INTAKE_OFF), excluded, 0);
+            step.counts.add(Outcome::Dropped(DropRule::IntakeOff.name()), excluded, 0);
             ledger.pass(&step);
         }
         passed.into_values().max().unwrap_or_default()

@@ -85,8 +85,7 @@ pub use derived::{Derived, spans};
 pub use destination_config::destinations_of;
 pub use frames::frame_codec;
 pub use intake::{Intake, SubmitResult, received};
-pub use ledger::{AT_MOST, INTAKE_OFF, MAX_AGE, NOT_CONFIGURED, QUARANTINE_FULL, WAL_FULL};
-pub use ledger::{Counted, Counts, Coverage, CursorStep, DropRule, Health, Ledger, Outcome, Reading};
+pub use ledger::{Counted, Counts, Coverage, CursorStep, Floor, Health, Ledger, Outcome, Reading};
 pub use outlet::{CannotHide, Outlet};
 pub use quarantine::{QuarantineItem, QuarantineLog};
 pub use relay::Relayed;
@@ -101,6 +100,7 @@ use arc_swap::ArcSwap;
 use commit::CommitSettings;
 use config::Config;
 use log_ends::LogEnds;
+use model::drop_rule::DropRule;
 use model::signal::Signal;
 use parking_lot::Mutex;
 use retention::Retention;
@@ -110,9 +110,6 @@ use std::sync::{Arc, OnceLock};
 use telemetry::{Processed, Telemetry, now_ns};
 use wal::QUARANTINE;
 use wal::{DestinationId, Directory, DirectoryError, Log, LogOptions, Space};
-
-/// The rule under which the backlog of a destination with `on_remove: discard` is counted when it is removed.
-pub const DISCARDED: &str = "discarded";
 
 /// Each WAL keeps at most the memory budget divided by this number in memory.
 const TAIL_DIVISOR: u64 = 8;
@@ -547,10 +544,10 @@ impl SignalLog {
         let signal = self.signal;
         self.draining.store(Arc::new(destination_config::draining(config, signal)));
         self.served.store(!wanted.is_empty(), Ordering::Relaxed);
-        let is_forwarded = config.send.edge.values().any(|edge| edge.signals.contains(&signal));
+        let is_forwarded = config.send.gateways().any(|(_, edge)| edge.signals.contains(&signal));
         self.is_forwarded.store(is_forwarded, Ordering::Relaxed);
-        let is_compressed = config.send.otlp.values().any(|to| to.compression != config::Compression::None);
-        self.keeps_originals.store(is_compressed, Ordering::Relaxed);
+        let needs_originals = config.send.all().any(|(_, to)| to.facts().needs_originals);
+        self.keeps_originals.store(needs_originals, Ordering::Relaxed);
         self.compresses.store(is_forwarded || config.storage.compress, Ordering::Relaxed);
         self.configured.store(Arc::new(wanted));
     }
@@ -590,7 +587,7 @@ impl SignalLog {
                 %destination, log, records, bytes,
                 "destination removed with `on_remove: discard`; its backlog was deleted"
             );
-            telemetry.dropped(self.signal, DISCARDED, records);
+            telemetry.dropped(self.signal, DropRule::Discarded.name(), records);
         }
         if let Some(failed) = &registration.unsaved {
             let why = &failed.why;

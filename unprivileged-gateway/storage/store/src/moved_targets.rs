@@ -28,9 +28,6 @@ const BARRIERS_MAX: usize = 64;
 /// A cursor is saved within this time and `node.max_delay`.
 const SAVED_WITHIN: Duration = Duration::from_secs(3);
 
-/// The rule for samples that a backend rejects as out of order, and that may have been sent just before a crash.
-pub const REPEATED_AFTER_CRASH: &str = "repeated_after_crash";
-
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct Barrier {
     seq: u64,

@@ -22,8 +22,8 @@ use crate::reader::progress::{Generation, ProgressFiles};
 use crate::reader::whole::WholeRecords;
 use crate::recipient::{Recipient, is_copy};
 use crate::release::sampling::Copier;
-use crate::{DropRule, Ledger, Releases, Role, SignalLog, Store};
-use config::{Config, DestinationKind, DestinationRef, Routing};
+use crate::{Floor, Ledger, Releases, Role, SignalLog, Store};
+use config::{Config, DestinationRef, Routing};
 use model::signal::Signal;
 use process::route::Route;
 use std::collections::{BTreeMap, VecDeque};
@@ -239,7 +239,9 @@ fn wanted_bytes(whole: &WholeRecords, route: &Route, frame: &Frame) -> Option<BT
 /// Whether the WALs may have much that a destination does not get.
 pub(crate) fn is_selective(config: &Config, to: DestinationRef<'_>) -> bool {
     let derives = config.process.iter().any(|stage| stage.sum.is_some() || stage.metric.is_some());
-    derives || to.routing().route().is_some() || config.send.all().any(|(_, other)| other.tail_sampling().is_some())
+    derives
+        || to.routing().route().is_some()
+        || config.send.all().any(|(_, other)| other.facts().tail_sampling.is_some())
 }
 
 /// Returns for each backlog the first frame that stays, if all together may need `at_most` bytes.
@@ -270,9 +272,9 @@ fn index_of_oldest(backlogs: &[VecDeque<FrameGroup>]) -> Option<usize> {
 }
 
 fn can_move(to: DestinationRef<'_>) -> bool {
-    let selects = to.tail_sampling().is_some() || to.routing().route().is_some();
+    let selects = to.facts().tail_sampling.is_some() || to.routing().route().is_some();
     // A copy counts as new for `max_age`, and as released at another gateway.
-    selects && to.kind() != DestinationKind::Edge && to.common().max_age.is_none()
+    selects && !to.is_gateway() && to.common().max_age.is_none()
 }
 
 /// Whether a move frees nothing beyond this cursor, because the spans that it needs cannot be moved.
@@ -363,7 +365,7 @@ fn move_needed(
 
         let is_synced = sync_copies(shard, &copy_seqs)?;
         match new_floor {
-            Some(seq) if is_synced => ledger.drop_below(seq, DropRule::Moved),
+            Some(seq) if is_synced => ledger.drop_below(seq, Floor::Moved),
             _ => return Err("the copies are not synced".into()),
         }
     }

@@ -50,7 +50,7 @@ impl Offers {
     /// that have been loaded. A start that fails never gets here, and so keeps the files.
     pub(crate) fn configure(&self, config: &Config) {
         self.tables.lock().retain(|name, offered| {
-            let Some(offer) = config.send.prometheus.get(name) else { return false };
+            let Some((_, offer)) = config.send.offers().find(|(known, _)| *known == name) else { return false };
             // The address does not affect the series.
             let writer = RemoteWrite { url: String::new(), ..offer.writer.clone() };
             let previous = offered.writer.replace(writer);

@@ -11,9 +11,6 @@ use telemetry::now_ns;
 use wal::inspect::{InspectError, Inspection, LogView};
 use wal::{DestinationId, Log, QUARANTINE};
 
-/// The rule under which the records of a forgotten destination are counted as dropped.
-pub const FORGET_RULE: &str = "forget";
-
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     #[error(transparent)]

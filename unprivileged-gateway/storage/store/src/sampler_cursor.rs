@@ -25,7 +25,7 @@ pub(crate) fn destination_of(cursor: &DestinationId) -> Option<DestinationId> {
 /// Whether a sampler chooses records of this signal for a destination.
 pub(crate) fn is_sampled(to: DestinationRef<'_>, signal: Signal) -> bool {
     let is_configured = match signal {
-        Signal::Traces => to.tail_sampling().is_some(),
+        Signal::Traces => to.facts().tail_sampling.is_some(),
         Signal::Logs => to.common().follow_traces.is_some(),
         Signal::Metrics | Signal::Profiles => false,
     };

@@ -12,9 +12,6 @@ use wal::{GIVE_UP_AFTER, if_present, may_be_temporary};
 /// The pause after a failed read of the disk.
 pub const READ_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// The beginning of a destination's error if the disk is at fault, and not the backend.
-pub const CANNOT_READ: &str = "the gateway cannot read";
-
 /// Logs a failed read, and returns whether to try again after [`READ_RETRY_DELAY`].
 fn should_retry(what: &str, error: &io::Error, waited: Duration) -> bool {
     if waited >= GIVE_UP_AFTER || !may_be_temporary(error) {

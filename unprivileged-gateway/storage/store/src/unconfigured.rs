@@ -4,10 +4,12 @@
 //! counted under the rule `not_configured`. Invariant: it loses no record that a configured destination keeps on the
 //! disk anyway. With `storage.reroute_backlog`, a destination that replaces it takes over its backlog instead.
 
-use crate::ledger::{Counts, CursorStep, NOT_CONFIGURED, Outcome};
+use crate::ledger::{Counts, CursorStep, Outcome};
 use crate::saved_state::read_at_start;
 use crate::{Role, SignalLog, Store};
 use config::DestinationKind;
+use model::destination::DestinationClass;
+use model::drop_rule::DropRule;
 use model::signal::Signal;
 use std::collections::BTreeSet;
 use telemetry::Telemetry;
@@ -32,11 +34,11 @@ impl<T> ByKind<T> {
     }
 
     fn add(&mut self, kind: &str, destination: T) {
-        match DestinationKind::from_name(kind) {
+        match DestinationKind::class_of(kind) {
             // The view, the samplers and offered metrics are in neither group.
-            None | Some(DestinationKind::Prometheus) => {}
-            Some(DestinationKind::Edge) => self.edges.push(destination),
-            Some(_) => self.backends.push(destination),
+            None | Some(DestinationClass::Listener) => {}
+            Some(DestinationClass::Gateway) => self.edges.push(destination),
+            Some(DestinationClass::Backend) => self.backends.push(destination),
         }
     }
 }
@@ -98,13 +100,13 @@ impl SignalLog {
             let items = end.items.saturating_sub(cursor.items);
             // A destination that came with a hand-over gets its ledger at the next reload.
             let Some(ledger) = self.ledger(&id) else {
-                telemetry.dropped(self.signal, NOT_CONFIGURED, items);
+                telemetry.dropped(self.signal, DropRule::NotConfigured.name(), items);
                 let sent_upto = end.seq;
                 self.log.advance(&id, end.seq, items, sent_upto);
                 continue;
             };
 
-            if ledger.account().dropped(self.signal, NOT_CONFIGURED) == 0 {
+            if ledger.account().dropped(self.signal, DropRule::NotConfigured.name()) == 0 {
                 tracing::warn!(
                     destination = %id, signal = %self.signal,
                     "the WAL is filling, so the oldest records of a destination that is no longer configured are \
@@ -112,7 +114,7 @@ impl SignalLog {
                 );
             }
             // The step counts the records as dropped, and moves the cursor past them.
-            let counts = Counts::of(Outcome::Dropped(NOT_CONFIGURED), items);
+            let counts = Counts::of(Outcome::Dropped(DropRule::NotConfigured.name()), items);
             let mut step = CursorStep { counts, ..Default::default() };
             step.extend(end.seq, items);
             ledger.pass(&step);

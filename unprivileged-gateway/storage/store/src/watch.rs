@@ -7,7 +7,7 @@
 //! drops and counts the records. A *floor* is the sequence number below which a destination drops its backlog.
 
 use crate::needed::{self, Backlog};
-use crate::{DropRule, PUSH_REFUSED_FROM, Releases, SignalLog, Store, disk_size, wal_full};
+use crate::{Floor, PUSH_REFUSED_FROM, Releases, SignalLog, Store, disk_size, wal_full};
 use arc_swap::ArcSwap;
 use config::{Config, DestinationRef};
 use model::signal::Signal;
@@ -187,7 +187,7 @@ fn limit_age(store: &Store, id: &DestinationId, max_age: Duration) {
     for backlog in backlogs_of(store, id) {
         let start = backlog.start();
         match backlog.shard.log.first_since(start, since) {
-            Ok(seq) if seq > start => backlog.ledger.drop_below(seq, DropRule::MaxAge),
+            Ok(seq) if seq > start => backlog.ledger.drop_below(seq, Floor::MaxAge),
             Ok(_) => {}
             Err(error) => tracing::error!(destination = %id, %error, "failed to apply `max_age`, will retry"),
         }
@@ -214,7 +214,7 @@ fn limit_size(store: &Store, config: &Config, id: &DestinationId, to: Destinatio
             for ((backlog, (_, start)), seq) in backlogs.iter().zip(starts).zip(floors) {
                 // Setting a floor that drops nothing new would count the drops of `max_age` under `at_most`.
                 if seq > start {
-                    backlog.ledger.drop_below(seq, DropRule::AtMost);
+                    backlog.ledger.drop_below(seq, Floor::AtMost);
                 }
             }
         }
@@ -231,8 +231,9 @@ mod tests {
     use super::*;
     use crate::incoming::{FrameSink, IncomingFrame};
     use crate::reader::progress::{Generation, Progress, ProgressFiles};
-    use crate::{DISCARDED, Ledger, Storage};
+    use crate::{Ledger, Storage};
     use config::{FakeEnvironment, Request, load};
+    use model::drop_rule::DropRule;
     use model::envelope::{FrameKind, IntakeMetadata};
     use std::path::Path;
     use telemetry::source::Source;
@@ -325,8 +326,8 @@ mod tests {
         drop(first);
 
         let storage = Storage::open(&config, Telemetry::new()).expect("failed to reopen the store");
-        let rules = |name| [1, 2, 3, 4, 5].map(|seq| ledger(&storage, name, Signal::Logs).drop_rule(seq));
-        let expired = Some("max_age");
+        let rules = |name| [1, 2, 3, 4, 5].map(|seq| ledger(&storage, name, Signal::Logs).floor_above(seq));
+        let expired = Some(Floor::MaxAge);
         assert_eq!((rules("limited"), rules("unlimited")), ([expired, expired, None, None, None], [None; 5]));
         storage.reconfigure(&configured(dir.path(), Some("max_age: 10m")));
         assert_eq!(rules("limited"), [expired, expired, expired, expired, None]);
@@ -366,7 +367,7 @@ mod tests {
         for _ in 0..2 {
             storage.reconfigure(&configured(dir.path(), None));
             let dropped = [Signal::Logs, Signal::Traces].map(|s| telemetry.dropped_by_rule(s, &Default::default()));
-            assert_eq!(dropped, [2, 1].map(|records| [(DISCARDED.to_owned(), records)].into()));
+            assert_eq!(dropped, [2, 1].map(|records| [(DropRule::Discarded.name().to_owned(), records)].into()));
         }
         storage.close();
     }

@@ -1,8 +1,8 @@
 //! An arbitrary stream of the edge protocol is either refused or survives a round trip through the codec.
 
-use super::bundle::BundleReader;
+use super::pack::{History, PackReader};
 use super::wire::bytes::{BODY_BYTES_MAX, HEAD_BYTES, MessageHeader};
-use super::wire::{BUNDLE_BYTES_MAX, Message};
+use super::wire::{Message, PACK_BYTES_MAX};
 use wal::PAYLOAD_BYTES_MAX;
 
 pub(crate) fn messages(mut data: &[u8]) {
@@ -12,14 +12,14 @@ pub(crate) fn messages(mut data: &[u8]) {
         assert!(again.len() <= HEAD_BYTES + BODY_BYTES_MAX);
         assert_eq!(first(&again).map(|(message, bulk, _)| (message, bulk)), Some((message.clone(), bulk)));
         let Some((behind, rest)) = rest.split_at_checked(bulk) else { return };
-        if let Message::Bundle(bundle) = message
-            && let Ok(mut opened) = BundleReader::new(bundle, behind)
+        if let Message::Pack(pack) = message
+            && let Ok(mut opened) = History::new(0).decompress(pack, behind).map(PackReader)
         {
             let mut read = 0;
             while let Ok(Some((_, payload))) = opened.next() {
                 read += payload.len();
             }
-            assert!(read <= BUNDLE_BYTES_MAX);
+            assert!(read <= PACK_BYTES_MAX);
         }
         data = rest;
     }

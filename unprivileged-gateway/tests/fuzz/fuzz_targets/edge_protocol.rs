@@ -4,8 +4,8 @@
 #[path = "../bodies/edge_protocol.rs"]
 mod edge_protocol;
 // The codecs alone: the rest of the gateway takes minutes to build.
-#[path = "../../../cluster/peers/src/edge/bundle.rs"]
-mod bundle;
+#[path = "../../../cluster/peers/src/edge/pack.rs"]
+mod pack;
 #[path = "../../../cluster/peers/src/wire/mod.rs"]
 mod wire;
 

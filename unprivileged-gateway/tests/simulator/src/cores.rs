@@ -1,6 +1,6 @@
 //! The cores to which `send.edge` sends. They follow `docs/wire.md`, and fail as the scenario says.
 //!
-//! Limitation: they accept neither bundles nor packs.
+//! Limitation: they accept no packs.
 
 use crate::backend::{Network, TIMEOUT};
 use crate::records::find_markers;
@@ -11,7 +11,7 @@ use futures_util::StreamExt;
 use futures_util::future::LocalBoxFuture;
 use net::http::SetupError;
 use peers::edge::send::link::{ConnectFailure, Connected, Connector, Ends, Link, Stream, Transport, WriteChunks};
-use peers::wire::{Ack, Begin, Frame, HEAD_BYTES, Message, MessageHeader, Reason, Refused, VERSION, Welcome};
+use peers::wire::{Ack, Begin, Frame, HEAD_BYTES, Message, MessageHeader, Ready, Reason, Refused, VERSION, Welcome};
 use quinn::{PathStats, WriteError, Written};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, WriteHalf};
@@ -57,7 +57,6 @@ impl Connector for Core {
                 version: VERSION,
                 node: NodeId([this.backend as u8; 16]),
                 name: "core".into(),
-                bundles: 0,
                 ..Welcome::default()
             };
             let control = Box::pin(this.serve(opened, closed.clone()));
@@ -80,7 +79,7 @@ impl Core {
     }
 
     async fn receive(&self, mut stream: DuplexStream, closed: &CancellationToken) -> Option<()> {
-        let (Message::Begin(begin), _) = read(&mut stream).await? else { panic!("a stream must start with Begin") };
+        let begin = accept(&mut stream).await?;
         let mut next = begin.next;
         loop {
             let at = next;
@@ -151,6 +150,13 @@ impl Core {
         oracle.lock().allow_as_sent(*process, self.backend, frame.items.into());
         Reaction::Acknowledge { upto: frame.seq + 1 }
     }
+}
+
+/// Reads the first message of a stream, and lets the edge continue.
+pub(crate) async fn accept(stream: &mut DuplexStream) -> Option<Begin> {
+    let (Message::Open(open), _) = read(stream).await? else { panic!("a stream must start with Open") };
+    stream.write_all(&Message::Ready(Ready::default()).bytes(0)).await.ok()?;
+    Some(open.begin)
 }
 
 pub(crate) async fn read(stream: &mut DuplexStream) -> Option<(Message, Bytes)> {

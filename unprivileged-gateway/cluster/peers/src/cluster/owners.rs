@@ -1,7 +1,7 @@
 //! Finds the members that own the traces of calls, or the sums of series, and sends them their batches.
 //!
-//! The owners are the participants that accept an empty batch. So all members omit the same ones, such as those of an
-//! earlier version.
+//! The owners are the participants that accept an empty batch. So all members omit the same ones, such as those with
+//! other rules.
 
 use super::Cluster;
 use super::transport::ExchangeError;

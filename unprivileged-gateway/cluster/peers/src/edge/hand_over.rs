@@ -97,9 +97,7 @@ pub(super) struct ShardConnection {
     /// For each signal and then the quarantine, the number below which the successor has all frames of our WAL.
     held: [u64; Signal::ALL.len() + 1],
     successor: String,
-    /// An earlier version makes no offers. It has the same destinations, or it would have refused the connection.
-    pub(super) offers: Option<Vec<Offer>>,
-    pub(super) takes_history: bool,
+    pub(super) offers: Vec<Offer>,
 }
 
 impl SuccessorConnection {
@@ -119,7 +117,7 @@ impl SuccessorConnection {
             });
             let shards = try_join_all(handshakes).await?;
 
-            let actual = shards[0].offers.as_ref().map(|offers| Agreement::new(store, offers)).unwrap_or_default();
+            let actual = Agreement::new(store, &shards[0].offers);
             let has_right_id = actual.sender(own_node) == assumed.sender(own_node);
             let connection =
                 SuccessorConnection { name: shards[0].successor.clone(), shards, agreement: actual.clone() };
@@ -242,10 +240,7 @@ impl ShardConnection {
         cluster_auth.verify_peer(&connection, Role::Successor, node, &theirs)?;
 
         let held = read_positions(&mut responses).await?;
-        let offers = match welcome.offers {
-            Some(count) => Some(read_offers(&mut responses, count).await?),
-            None => None,
-        };
+        let offers = read_offers(&mut responses, welcome.offers).await?;
         Ok(ShardConnection {
             offers,
             endpoint,
@@ -253,7 +248,6 @@ impl ShardConnection {
             control,
             _responses: responses,
             held,
-            takes_history: welcome.takes_history,
             successor: welcome.name,
         })
     }

@@ -25,8 +25,6 @@ const FIRST_SEQ: u64 = 1;
 pub(crate) enum HistoryError {
     #[error(transparent)]
     Handshake(#[from] HandshakeError),
-    #[error("it runs an older version, which takes only the backlog")]
-    OlderVersion,
     #[error("the time for the shutdown has run out")]
     TimedOut,
     #[error("{0}")]
@@ -86,10 +84,6 @@ impl HistorySender<'_> {
         histories: &mut [History],
         until: Instant,
     ) -> Result<(), HistoryError> {
-        if !shards.iter().all(|shard| shard.takes_history) {
-            return Err(HistoryError::OlderVersion);
-        }
-
         let epoch = self.store.directory().epoch();
         let streams = histories.iter_mut().map(|history| send_wal(&shards[history.shard], epoch, history));
         match timeout_at(until, join_all(streams)).await {
@@ -125,7 +119,7 @@ async fn send_wal(shard: &ShardConnection, epoch: Epoch, history: &mut History) 
     out.write_all(&[Message::Begin(begin).bytes(0), Message::Waiting(listed).bytes(0)].concat()).await?;
 
     let progress = RefCell::new(Progress { history, segment_ends: VecDeque::new(), acknowledged: FIRST_SEQ });
-    let offers = shard.offers.as_deref().unwrap_or_default();
+    let offers = &shard.offers;
     let (written, read) = tokio::join!(write(out, offers, &progress), read(MessageReader::new(from, None), &progress));
     // The successor's reason is more useful than the stream's error.
     read.and(written)

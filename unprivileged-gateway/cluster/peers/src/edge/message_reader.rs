@@ -86,9 +86,9 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
                 }
                 ReadState::Bulk(message, bulk) => {
                     let bulk = *bulk;
-                    // A bundle or a pack is briefly in memory twice, compressed and decompressed.
+                    // A pack is briefly in memory twice, compressed and decompressed.
                     let decompressed = match message {
-                        Message::Bundle(bundle) | Message::Pack(bundle) => bundle.content as usize,
+                        Message::Pack(pack) => pack.content as usize,
                         _ => 0,
                     };
                     self.reserve_memory(bulk, decompressed).await?;

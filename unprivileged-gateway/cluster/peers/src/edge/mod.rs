@@ -7,7 +7,6 @@
 //! Limitation: duplicates are detected per core. If its core is unreachable for a minute, an edge moves to another one,
 //! which may receive the frames in flight again. These are counted.
 
-mod bundle;
 mod frame_work;
 pub mod hand_over;
 pub(crate) mod history;

@@ -3,8 +3,8 @@
 //! A pack is one zstd frame whose prefix is the [`History`]. Unlike a zstd stream, it needs no decompressor between two
 //! packs, so the history is all that a core keeps for an idle edge.
 
-use crate::wire::Bundle;
-use bytes::Bytes;
+use crate::wire::{HEAD_BYTES, Message, MessageHeader, Pack};
+use bytes::{Buf, Bytes};
 use model::Malformed;
 use zstd::zstd_safe::{self, CCtx, CParameter, DCtx};
 
@@ -34,15 +34,14 @@ impl History {
     }
 
     /// Allocates no more memory for the content than the pack declares.
-    pub(super) fn decompress(&mut self, pack: Bundle, compressed: &[u8]) -> Result<Bytes, Malformed> {
+    pub(super) fn decompress(&mut self, pack: Pack, compressed: &[u8]) -> Result<Bytes, Malformed> {
         let mut content = Vec::with_capacity(pack.content as usize);
         let size = DCtx::try_create().and_then(|mut context| {
             context.ref_prefix(&self.bytes).ok()?;
             context.decompress(&mut content, compressed).ok()
         });
         if size != Some(pack.content as usize) {
-            let what = "cannot decompress to the declared length";
-            return Err(Malformed { part: "pack of the edge protocol", what, at: 0 });
+            return Err(malformed("cannot decompress to the declared length"));
         }
 
         self.extend(&content);
@@ -55,6 +54,35 @@ impl History {
         self.bytes.reserve_exact(new.len());
         self.bytes.extend_from_slice(new);
     }
+}
+
+/// The unread messages of a decompressed pack.
+pub(super) struct PackReader(pub(super) Bytes);
+
+impl PackReader {
+    /// Returns the next frame, piece or gap with its uncompressed payload, or `None` after the last. Fails if the
+    /// content is anything else.
+    pub(super) fn next(&mut self) -> Result<Option<(Message, Bytes)>, Malformed> {
+        let Some(head) = self.0.first_chunk::<HEAD_BYTES>() else {
+            return if self.0.is_empty() { Ok(None) } else { Err(malformed("truncated frame")) };
+        };
+        let head = MessageHeader::read(head)?;
+        if self.0.len() - HEAD_BYTES < head.body + head.bulk {
+            return Err(malformed("truncated frame"));
+        }
+        self.0.advance(HEAD_BYTES);
+        let message = head.message(&self.0.split_to(head.body))?;
+        match &message {
+            Message::Frame(frame) if frame.raw_len as usize == head.bulk => {}
+            Message::Piece(_) | Message::Gap(_) => {}
+            _ => return Err(malformed("expected a complete frame")),
+        }
+        Ok(Some((message, self.0.split_to(head.bulk))))
+    }
+}
+
+pub(super) fn malformed(what: &'static str) -> Malformed {
+    Malformed { part: "pack of the edge protocol", what, at: 0 }
 }
 
 #[cfg(test)]
@@ -71,7 +99,7 @@ mod tests {
         let (mut edge, mut core) = (History::new(2_500), History::new(2_500));
         let is_small = [1, 2, 1, 3, 4, 5, 1, 5].map(|seed| {
             let compressed = edge.compress(&noise(seed), 3).unwrap();
-            assert_eq!(core.decompress(Bundle { content: 1_000 }, &compressed), Ok(noise(seed).into()));
+            assert_eq!(core.decompress(Pack { content: 1_000 }, &compressed), Ok(noise(seed).into()));
             assert!(core.bytes.capacity() <= 2_500);
             compressed.len() < 50
         });
@@ -83,7 +111,7 @@ mod tests {
     fn a_pack_with_another_length_or_another_history_is_refused() {
         let mut edge = History::new(2_500);
         let [first, second] = [1, 1].map(|seed| edge.compress(&noise(seed), 3).unwrap());
-        let open = |content, compressed: &[u8]| History::new(2_500).decompress(Bundle { content }, compressed).is_ok();
+        let open = |content, compressed: &[u8]| History::new(2_500).decompress(Pack { content }, compressed).is_ok();
 
         assert!(open(1_000, &first) && !open(999, &first) && !open(1_001, &first));
         assert!(!open(1_000, &second) && !open(1_000, b"not zstd"));

@@ -155,7 +155,7 @@ impl Queries {
         Ok(names.into_iter().collect())
     }
 
-    /// Returns `None` if the member does not respond. One of an earlier version knows nothing.
+    /// Returns `None` if the member does not respond.
     async fn ask_for_edges(&self, member: &OtherMember, edges: EdgeRequest) -> Option<Snapshot> {
         let ask = async {
             let connection = members::connect(self.0.cluster_auth.as_ref(), member.address.clone().ok()?).await.ok()?;

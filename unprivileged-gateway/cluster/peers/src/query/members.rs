@@ -10,14 +10,12 @@ use crate::wire::QUERY_ALPN;
 use config::Congestion;
 use net::client_tls::ClientTlsError;
 use quinn::crypto::rustls::HandshakeData;
-use quinn::{Connection, ConnectionError, RecvStream, SendStream, TransportErrorCode, VarInt};
+use quinn::{Connection, ConnectionError, RecvStream, SendStream, VarInt};
 use std::net::SocketAddr;
 use std::time::Duration;
 
 const PROOF_TIMEOUT: Duration = Duration::from_secs(5);
 const CLOSED: VarInt = VarInt::from_u32(0);
-/// The TLS alert `no_application_protocol`.
-const UNKNOWN_ALPN: u8 = 120;
 
 /// Why a member cannot be queried. The message follows the member's name.
 #[derive(Debug, thiserror::Error)]
@@ -26,8 +24,6 @@ pub(crate) enum MemberConnectError {
     NoKey,
     #[error("it has another cluster key; give all members the same `cluster.key_file`")]
     OtherKey,
-    #[error("it runs an older version, which accepts no queries; upgrade it")]
-    OlderRelease,
     #[error(transparent)]
     Tls(#[from] ClientTlsError),
     #[error("cannot connect to UDP {address}: {why}")]
@@ -48,13 +44,8 @@ async fn connect_with(
     let failed = |e: &dyn std::fmt::Display| MemberConnectError::Unreachable { address, why: e.to_string() };
     let config = transport::client(cluster_auth::client(QUERY_ALPN)?, Congestion::Cubic).map_err(|e| failed(&e))?;
     let endpoint = transport::outgoing(address).map_err(|e| failed(&e))?;
-    let connection = match endpoint.connect_with(config, address, ANY_NAME).map_err(|e| failed(&e))?.await {
-        Ok(connection) => connection,
-        Err(ConnectionError::ConnectionClosed(end)) if end.error_code == TransportErrorCode::crypto(UNKNOWN_ALPN) => {
-            return Err(MemberConnectError::OlderRelease);
-        }
-        Err(e) => return Err(failed(&e)),
-    };
+    let connecting = endpoint.connect_with(config, address, ANY_NAME).map_err(|e| failed(&e))?;
+    let connection = connecting.await.map_err(|e| failed(&e))?;
     let (out, from) = connection.open_bi().await.map_err(|e| failed(&e))?;
     prove(&key, &connection, Role::Asking, out).await;
     if proven(auth, &connection, Role::Responding, from).await.is_none() {

@@ -105,13 +105,8 @@ impl Queries {
         };
         let Ok(Some(response)) = timeout(EXCHANGE_TIMEOUT, fetch).await else { return true };
         let Ok(body) = response else { return false };
-        let Listing { links, roster, .. } = serde_json::from_slice(&body).unwrap_or_default();
-        let mut own = self.0.roster.lock();
-        own.merge(roster.unwrap_or_default());
-        // An earlier version has no list, but names its collectors.
-        for link in links.iter().filter(|link| link.is_collector()) {
-            own.see(&wire::shown(&link.name), None, unix_ms());
-        }
+        let Listing { roster, .. } = serde_json::from_slice(&body).unwrap_or_default();
+        self.0.roster.lock().merge(roster.unwrap_or_default());
         true
     }
 

@@ -38,7 +38,7 @@ impl Queries {
         }));
     }
 
-    /// Every version takes an error text to mean that there is no sampler, so one that is not ready sends no bytes.
+    /// An error text means that there is no sampler, so one that is not ready sends no bytes.
     pub(super) async fn respond_to_sampler(&self, message: &[u8]) -> Bytes {
         let Some(samplers) = self.0.samplers.get() else { return Bytes::new() };
         match samplers.receive(message).await {
@@ -53,7 +53,6 @@ impl Queries {
         match response.map_err(ExchangeError::Failed)? {
             response if response.first() == Some(&SAMPLING) => Ok(response.slice(1..)),
             response if response.is_empty() => Err(ExchangeError::Failed("it has sent no response".into())),
-            // An earlier version responds that the request is invalid.
             _ => Err(ExchangeError::NoSampler),
         }
     }
@@ -114,8 +113,6 @@ async fn connect(
     address: Result<std::net::SocketAddr, String>,
 ) -> Result<quinn::Connection, ExchangeError> {
     let address = address.map_err(ExchangeError::Failed)?;
-    members::connect(queries.0.cluster_auth.as_ref(), address).await.map_err(|error| match error {
-        members::MemberConnectError::OlderRelease => ExchangeError::NoSampler,
-        error => ExchangeError::Failed(error.to_string()),
-    })
+    let connected = members::connect(queries.0.cluster_auth.as_ref(), address).await;
+    connected.map_err(|error| ExchangeError::Failed(error.to_string()))
 }

@@ -302,7 +302,7 @@ impl Walk {
         let past = past.filter(|_| cluster.is_some());
         let gaps = past.map(|past| self.queries.0.roster.lock().gaps(&past, telemetry::unix_ms(), is_present));
         let mut gaps = gaps.unwrap_or_default();
-        // A node that has lost its disk returns with another ID, and an old edge has an ID for each of its shards.
+        // A node that has lost its disk returns with another ID.
         let is_replaced = |link: &Link| link.is_lost && self.present.contains(&link.name);
         let links = self.missing.iter().filter(|(id, link)| !self.seen.contains(*id) && !is_replaced(link));
         let mut missing: BTreeMap<(String, String), Signals> = links

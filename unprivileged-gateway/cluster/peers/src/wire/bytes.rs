@@ -5,9 +5,9 @@
 
 use super::Signals;
 use super::message::{
-    Ack, BUNDLE_BYTES_MAX, Begin, Bundle, Cause, CertificateRequest, Frame, Gap, GoAway, Hello, KeyProof, Message,
-    Open, PACK_BYTES_MAX, Partial, PendingDestination, Permission, Piece, QueryOffer, RANGES_MAX, Ready, Reason,
-    Refused, Report, StoredUpTo, UndeliveredRest, Welcome,
+    Ack, Begin, Cause, CertificateRequest, Frame, Gap, GoAway, Hello, KeyProof, Message, Open, PACK_BYTES_MAX, Pack,
+    Partial, PendingDestination, Permission, Piece, QueryOffer, RANGES_MAX, Ready, Reason, Refused, Report, StoredUpTo,
+    UndeliveredRest, Welcome,
 };
 use api::{NodeReport, ProblemList};
 use model::Malformed;
@@ -29,13 +29,11 @@ pub struct MessageHeader {
     kind: u8,
     /// The size of the message, which is at most [`BODY_BYTES_MAX`] except for a report.
     pub body: usize,
-    /// The size of the payload, which is at most [`PAYLOAD_BYTES_MAX`]. Only frames, pieces, bundles and packs have
-    /// one.
+    /// The size of the payload, which is at most [`PAYLOAD_BYTES_MAX`]. Only frames, pieces and packs have one.
     pub bulk: usize,
 }
 
 const FRAME: u8 = 6;
-const BUNDLE: u8 = 13;
 const REPORT: u8 = 14;
 const OFFER: u8 = 15;
 const OPEN: u8 = 16;
@@ -44,6 +42,8 @@ const PACK: u8 = 18;
 const PIECE: u8 = 19;
 const CERTIFICATE_REQUEST: u8 = 20;
 const ISSUED: u8 = 21;
+/// Version 0.7.0 reads two flags in Welcome: that the core accepts reports, and that it accepts retained records.
+const ALWAYS_SET: u8 = 1;
 
 fn bad<T>(what: &'static str, at: usize) -> Result<T, Malformed> {
     Err(Malformed { part: "message of the edge protocol", what, at })
@@ -67,7 +67,6 @@ impl MessageHeader {
         }
         let bulk_max = match kind {
             FRAME => PAYLOAD_BYTES_MAX,
-            BUNDLE => BUNDLE_BYTES_MAX,
             // Data that does not compress grows a little.
             PACK => PACK_BYTES_MAX + BODY_BYTES_MAX,
             PIECE => PACK_BYTES_MAX,
@@ -106,12 +105,10 @@ impl Message {
                 out.extend(welcome.version.to_le_bytes());
                 node(&mut out, welcome.node);
                 text(&mut out, &welcome.name);
-                out.extend(welcome.bundles.to_le_bytes());
-                out.push(welcome.takes_reports.into());
-                if let Some(offers) = welcome.offers {
-                    out.extend(offers.to_le_bytes());
-                    out.extend([welcome.takes_history.into(), welcome.revision, welcome.is_renewal_due.into()]);
-                }
+                out.extend(welcome.raw_bytes_max.to_le_bytes());
+                out.push(ALWAYS_SET);
+                out.extend(welcome.offers.to_le_bytes());
+                out.extend([ALWAYS_SET, welcome.revision, welcome.is_renewal_due.into()]);
                 2
             }
             Message::Leaving(leaving) => {
@@ -146,7 +143,8 @@ impl Message {
             }
             Message::KeyProof(key_proof) => {
                 out.extend(key_proof.proof);
-                out.extend(key_proof.rules.to_le_bytes());
+                // Version 0.7.0 requires these bytes, and ignores their value.
+                out.extend([0; 8]);
                 9
             }
             Message::Waiting(waiting) => {
@@ -173,10 +171,6 @@ impl Message {
                     out.extend(v.to_le_bytes());
                 }
                 12
-            }
-            Message::Bundle(bundle) => {
-                out.extend(bundle.content.to_le_bytes());
-                BUNDLE
             }
             Message::Report(Report { node: report, sent_ms }) => {
                 let NodeReport {
@@ -334,13 +328,11 @@ impl Fields<'_> {
             name: self.text()?,
             version: self.text()?,
             last_error: self.text()?,
+            interval_ms: self.u64()?,
             ..NodeReport::default()
         };
-
-        // Earlier versions end before one of these fields.
-        node.interval_ms = self.u64().unwrap_or(0);
-        let sent_ms = self.u64().unwrap_or(0);
-        node.waiting_records = self.u64().unwrap_or(0);
+        let sent_ms = self.u64()?;
+        node.waiting_records = self.u64()?;
         node.problems = match self.blob() {
             None => None,
             Some([]) => Some(ProblemList::default()),
@@ -401,18 +393,13 @@ impl Fields<'_> {
                     forwards: Signals(forwards),
                 }),
             }),
-            2 => Message::Welcome(Welcome {
-                version: self.version()?,
-                node: NodeId(self.take()?),
-                name: self.text()?,
-                // Earlier versions end before one of these fields.
-                bundles: if self.0.is_empty() { 0 } else { self.u32()? },
-                takes_reports: self.u8() == Some(1),
-                offers: if self.0.is_empty() { None } else { Some(u16::from_le_bytes(self.take()?)) },
-                takes_history: self.u8() == Some(1),
-                revision: self.u8().unwrap_or(0),
-                is_renewal_due: self.u8() == Some(1),
-            }),
+            2 => {
+                let (version, node, name) = (self.version()?, NodeId(self.take()?), self.text()?);
+                let raw_bytes_max = self.u32()?;
+                let [_, low, high, _, revision, is_renewal_due] = self.take()?;
+                let (offers, is_renewal_due) = (u16::from_le_bytes([low, high]), is_renewal_due == 1);
+                Message::Welcome(Welcome { version, node, name, raw_bytes_max, offers, revision, is_renewal_due })
+            }
             3 => Message::Leaving(match self.u8()? {
                 0 => GoAway::Aged,
                 1 => GoAway::Draining,
@@ -438,7 +425,7 @@ impl Fields<'_> {
                 Message::Gap(Some(Gap { from, to, records, cause }).filter(|gap| gap.from < gap.to)?)
             }
             8 => Message::Durable(Ack { upto: self.u64()? }),
-            9 => Message::KeyProof(KeyProof { proof: self.take()?, rules: self.u64()? }),
+            9 => Message::KeyProof(KeyProof { proof: self.take()? }),
             10 => Message::Waiting(PendingDestination { last: self.u8()? == 1, id: self.text()? }),
             11 => Message::Held(StoredUpTo { signal: self.u8()?, upto: self.u64()? }),
             12 => Message::Remains(UndeliveredRest { records: self.u64()?, bytes: self.u64()?, life: self.u64()? }),
@@ -448,14 +435,13 @@ impl Fields<'_> {
                 was: self.text()?,
                 hidden: (0..self.u8().unwrap_or(0)).map(|_| self.u32()).collect::<Option<_>>()?,
             }),
-            BUNDLE => Message::Bundle(Some(Bundle { content: self.u32()? }).filter(|b| b.is_likely(head.bulk))?),
             OPEN => Message::Open(Open { begin: self.begin()?, is_ahead: self.u8()? == 1 }),
             READY => Message::Ready(Ready {
                 history: self.u32()?,
                 partial: self.partial()?,
                 held: (0..self.u8()?).map(|_| Some(self.u64()?..self.u64()?)).collect::<Option<_>>()?,
             }),
-            PACK => Message::Pack(Bundle { content: self.u32().filter(|size| *size as usize <= PACK_BYTES_MAX)? }),
+            PACK => Message::Pack(Pack { content: self.u32().filter(|size| *size as usize <= PACK_BYTES_MAX)? }),
             PIECE => {
                 Message::Piece(Piece { frame: self.frame()?, total: self.payload_size()?, after: self.partial()? })
             }
@@ -485,11 +471,9 @@ mod tests {
                 version: VERSION,
                 node,
                 name: String::new(),
-                bundles: 9,
-                takes_reports: true,
-                offers: Some(2),
-                takes_history: true,
-                revision: 1,
+                raw_bytes_max: 9,
+                offers: 2,
+                revision: 2,
                 is_renewal_due: true,
             }),
             Message::Offer(Offer {
@@ -505,14 +489,13 @@ mod tests {
             Message::Frame(Frame { seq: u64::MAX, items: 1, raw_len: 9, codec: Codec::Lz4, hops: 2, done: 5 }),
             Message::Gap(Gap { from: 1, to: 9, records: 100, cause: Cause::Damaged }),
             Message::Durable(Ack { upto: 77 }),
-            Message::KeyProof(KeyProof { proof: [3; 32], rules: 8 }),
+            Message::KeyProof(KeyProof { proof: [3; 32] }),
             Message::Waiting(PendingDestination { id: "loki/logs".into(), last: true }),
             Message::Held(StoredUpTo { signal: 3, upto: 78 }),
             Message::Remains(UndeliveredRest { records: 5, bytes: 6, life: 7 }),
-            Message::Bundle(Bundle { content: 4 << 20 }),
             Message::Open(Open { begin: Begin { signal: 2, epoch, first: 5, next: 6, last: 7 }, is_ahead: true }),
             Message::Ready(Ready { history: 1, partial: Partial { hash: 2, bytes: 3 }, held: vec![4..5, 7..9] }),
-            Message::Pack(Bundle { content: 64 << 10 }),
+            Message::Pack(Pack { content: 64 << 10 }),
             Message::Piece(Piece {
                 frame: Frame { seq: 1, items: 2, raw_len: 9, codec: Codec::Raw, hops: 2, done: 0 },
                 total: 9,
@@ -549,22 +532,19 @@ mod tests {
     #[test]
     fn every_message_reads_back_and_no_truncated_one_does() {
         for message in messages() {
-            let bulk = if matches!(message, Message::Frame(_) | Message::Bundle(_)) { 1 << 20 } else { 0 };
+            let bulk = if matches!(message, Message::Frame(_)) { 1 << 20 } else { 0 };
             let bytes = message.bytes(bulk);
             assert_eq!(read(&bytes), Ok((message.clone(), bulk)));
             for cut in HEAD_BYTES..bytes.len() {
                 let mut short = bytes[..cut].to_vec();
                 short[2..4].copy_from_slice(&((cut - HEAD_BYTES) as u16).to_le_bytes());
-                // An older core's Welcome ends after its name, or after a later field, and an older Hello after its
-                // name.
-                let is_older = matches!(
+                let lacks_optional_end = matches!(
                     (&message, bytes.len() - cut),
-                    (Message::Welcome(_), 1..=3 | 5 | 6 | 10)
-                        | (Message::Hello(_), 1 | 2)
+                    (Message::KeyProof(_), 1..=8)
+                        | (Message::Hello(_) | Message::Report(_), 1 | 2)
                         | (Message::Offer(_), 9)
-                        | (Message::Report(_), 1..=26)
                 );
-                assert_eq!(read(&short).is_ok(), is_older, "{message:?} cut at {cut}");
+                assert_eq!(read(&short).is_ok(), lacks_optional_end, "{message:?} cut at {cut}");
             }
             // A later version may append more.
             let mut longer = bytes.clone();
@@ -602,7 +582,6 @@ mod tests {
         assert_eq!(frame.bytes(0x0300), wanted);
         let durable = Message::Durable(Ack { upto: 0x0b });
         assert_eq!(durable.bytes(0), [8, 0, 8, 0, 0, 0, 0, 0, 0x0b, 0, 0, 0, 0, 0, 0, 0]);
-        assert_eq!(Message::Bundle(Bundle { content: 0x0500 }).bytes(9), [13, 0, 4, 0, 9, 0, 0, 0, 0, 5, 0, 0]);
     }
 
     #[test]
@@ -615,12 +594,7 @@ mod tests {
         };
         assert!(head(FRAME, 18, PAYLOAD_BYTES_MAX as u32).is_ok());
         assert!(head(FRAME, 18, PAYLOAD_BYTES_MAX as u32 + 1).is_err());
-        assert!(head(8, 8, 1).is_err(), "only a frame and a bundle have a payload");
-        assert!(head(BUNDLE, 4, BUNDLE_BYTES_MAX as u32).is_ok());
-        assert!(head(BUNDLE, 4, BUNDLE_BYTES_MAX as u32 + 1).is_err());
-        let bundle = |content, bulk| read(&Message::Bundle(Bundle { content }).bytes(bulk)).is_ok();
-        assert!(bundle(4 << 20, 4 << 20) && !bundle((4 << 20) + 1, 4 << 20));
-        assert!(bundle(2_550, 10) && !bundle(2_551, 10), "the compression ratio is limited");
+        assert!(head(8, 8, 1).is_err(), "an acknowledgement has no payload");
         assert!(head(1, BODY_BYTES_MAX as u16 + 1, 0).is_err());
         assert!(head(0, 0, 0).is_err() && head(ISSUED + 1, 0, 0).is_err());
     }

@@ -10,11 +10,8 @@ use wal::{Codec, Epoch, NodeId};
 
 /// The protocol version. Both sides send theirs first.
 pub const VERSION: u16 = 1;
-/// The [`Welcome::revision`] of this release. From 1 on, a core accepts [`Message::Open`] and [`Message::Pack`], reads
-/// the labels that come with a file, and keeps a silent connection for longer than 10 s.
+/// The [`Welcome::revision`] of this release, and the lowest that an edge works with.
 pub const REVISION: u8 = 2;
-/// From this revision on, a core accepts a [`Report`] with a list of problems, which is larger than other messages.
-pub const REVISION_OF_PROBLEMS: u8 = 2;
 /// The maximum decompressed size of a pack. A connection that lasts for one pack makes progress.
 pub const PACK_BYTES_MAX: usize = 64 << 10;
 /// The maximum number of ranges in [`Ready::held`], and of the separate ranges that a core stores for one stream.
@@ -22,10 +19,6 @@ pub const RANGES_MAX: usize = 64;
 /// The maximum number of gateways that a record may pass. Two that send to each other would otherwise forward it
 /// endlessly.
 pub const HOPS_MAX: u8 = 4;
-/// The maximum decompressed size of a bundle.
-pub const BUNDLE_BYTES_MAX: usize = 4 << 20;
-/// The maximum compression ratio of a bundle, which equals that of an LZ4 block.
-pub const BUNDLE_RATIO_MAX: usize = 255;
 /// The maximum number of destinations per signal in a hand-over. Each has one bit in [`Frame::done`].
 pub const WAITING_MAX: usize = wal::DESTINATIONS_MAX;
 /// The signal number of the quarantine, which a member with an ephemeral disk hands over.
@@ -48,9 +41,7 @@ pub enum Message {
     Waiting(PendingDestination),
     Held(StoredUpTo),
     Remains(UndeliveredRest),
-    /// The compressed frames follow the message (`bundle.rs`).
-    Bundle(Bundle),
-    /// The edge sends this on the first stream if [`Welcome::takes_reports`] is set.
+    /// The edge sends this on the first stream.
     Report(Report),
     /// The successor names a destination whose backlog it takes.
     Offer(Offer),
@@ -58,7 +49,7 @@ pub enum Message {
     Open(Open),
     Ready(Ready),
     /// The compressed messages follow (`pack.rs`).
-    Pack(Bundle),
+    Pack(Pack),
     /// A part of a frame's payload follows. This message occurs only in a pack.
     Piece(Piece),
     /// The edge sends this instead of Hello in order to join, or later on the first stream in order to renew.
@@ -70,7 +61,7 @@ pub enum Message {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
     pub node: NodeReport,
-    /// The edge's wall clock in Unix milliseconds, or 0 from an earlier version.
+    /// The edge's wall clock in Unix milliseconds.
     pub sent_ms: u64,
 }
 
@@ -125,7 +116,7 @@ pub struct Hello {
     pub epoch: Epoch,
     /// The node name, which is shown to users.
     pub name: String,
-    /// This is `None` in a hand-over, and from an edge of an earlier version.
+    /// This is `None` in a hand-over.
     pub queries: Option<QueryOffer>,
 }
 
@@ -151,16 +142,13 @@ pub struct Welcome {
     pub version: u16,
     pub node: NodeId,
     pub name: String,
-    /// The maximum size of a bundle for this core in bytes, or 0 if it accepts none.
-    pub bundles: u32,
-    pub takes_reports: bool,
-    /// The number of [`Message::Offer`]s that follow the positions of a hand-over. Earlier versions make no offers.
-    pub offers: Option<u16>,
-    /// Whether it takes the retained records of a leaving member. It is sent only with `offers`.
-    pub takes_history: bool,
-    /// See [`REVISION`]. It is sent only with `offers`, and is 0 from an earlier version.
+    /// A larger frame stays compressed as it is stored when it is packed. With 0, the edge sends no packs.
+    pub raw_bytes_max: u32,
+    /// The number of [`Message::Offer`]s that follow the positions of a hand-over.
+    pub offers: u16,
+    /// See [`REVISION`].
     pub revision: u8,
-    /// Whether the edge should renew the certificate that it has got by joining. It is sent only with `offers`.
+    /// Whether the edge should renew the certificate that it has got by joining.
     pub is_renewal_due: bool,
 }
 
@@ -208,8 +196,6 @@ pub enum Reason {
     TooManyNodes = 10,
     /// The peer does not have the cluster key.
     Key = 11,
-    /// The peer has different destinations.
-    ConfigMismatch = 12,
 }
 
 /// Opens a stream, which carries one signal and one epoch of the edge.
@@ -273,12 +259,10 @@ pub struct Ack {
     pub upto: u64,
 }
 
-/// Proves that a member has the same cluster key and destinations. Both sides send it after Hello and Welcome.
+/// Proves that a member has the same cluster key. Both sides send it after Hello and Welcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyProof {
     pub proof: [u8; 32],
-    /// A hash of the `send` section.
-    pub rules: u64,
 }
 
 /// A destination that may have a backlog. One message is sent for each, before the first frame.
@@ -308,20 +292,13 @@ pub struct UndeliveredRest {
 
 /// Several messages, compressed as one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Bundle {
+pub struct Pack {
     /// The decompressed size in bytes.
     pub content: u32,
 }
 
-impl Bundle {
-    /// Returns whether `bulk` compressed bytes may expand to the declared length.
-    pub fn is_likely(self, bulk: usize) -> bool {
-        self.content as usize <= BUNDLE_BYTES_MAX.min(bulk.saturating_mul(BUNDLE_RATIO_MAX))
-    }
-}
-
 impl Reason {
-    pub const ALL: [Reason; 12] = [
+    pub const ALL: [Reason; 11] = [
         Reason::Version,
         Reason::Name,
         Reason::InUse,
@@ -333,7 +310,6 @@ impl Reason {
         Reason::Malformed,
         Reason::TooManyNodes,
         Reason::Key,
-        Reason::ConfigMismatch,
     ];
 
     /// Returns the value of the metric label.
@@ -350,7 +326,6 @@ impl Reason {
             Reason::Malformed => "malformed",
             Reason::TooManyNodes => "crowded",
             Reason::Key => "key",
-            Reason::ConfigMismatch => "rules",
         }
     }
 }

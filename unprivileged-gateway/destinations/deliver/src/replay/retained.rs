@@ -55,11 +55,8 @@ impl TimeRange {
 /// Returns the signals that can be replayed to a destination, or the reason why there are none.
 pub fn signals(config: &Config, id: &DestinationId) -> Result<Vec<Signal>, ReplayError> {
     let why = match DestinationKind::from_name(id.kind()) {
-        Some(DestinationKind::RemoteWrite) => Some("remote-write receivers reject samples that are out of order"),
-        Some(DestinationKind::Prometheus) => Some("it shows only the newest sample of each series"),
-        Some(DestinationKind::Edge) => Some("the receiving gateway would discard them as duplicates"),
-        _ if Role::of(id) == Role::View => Some("the local view reads the WAL directly"),
-        _ => None,
+        Some(kind) => kind.facts().why_no_replay,
+        None => (Role::of(id) == Role::View).then_some("the local view reads the WAL directly"),
     };
     if let Some(why) = why {
         return Err(ReplayError::Unsupported { id: id.clone(), why });

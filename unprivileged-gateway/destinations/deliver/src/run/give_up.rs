@@ -9,6 +9,7 @@
 use super::DestinationLoop;
 use super::tenant::{SLOW_AFTER, Tenant, TenantName};
 use crate::push::Push;
+use model::drop_rule::DropRule;
 use retry::{Engine, Request, Settled};
 use std::time::{Duration, Instant};
 use store::Outcome;
@@ -106,7 +107,8 @@ impl DestinationLoop {
         if floor > 0 {
             for settled in self.withdraw(name, |engine| engine.withdraw(|push| push.seqs.end <= floor)) {
                 let push = &settled.request;
-                let outcome = self.setup.backlog.expired(push.seqs.end - 1).unwrap_or(Outcome::Dropped(store::AT_MOST));
+                let outcome =
+                    self.setup.backlog.expired(push.seqs.end - 1).unwrap_or(Outcome::Dropped(DropRule::AtMost.name()));
                 self.setup.ledger.account().remote.failed(push.tally());
                 self.count(name, push.portion, outcome, push.counted_items());
                 self.finish(name, &settled);

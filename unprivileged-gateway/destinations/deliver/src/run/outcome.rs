@@ -16,11 +16,11 @@ use crate::encoder::{Named, PartialResult, Remedy};
 use crate::push::{Content, Push};
 use crate::response::Response;
 use metrics::remote_write::ItemCounts;
+use model::drop_rule::DropRule;
 use net::http::Stage;
 use retry::{Failure, Fate, Invalid, Meaning, Settled, Throttle, Ticket, Verdict};
 use std::collections::BTreeSet;
 use std::time::Duration;
-use store::moved_targets::REPEATED_AFTER_CRASH;
 use store::{Outcome, QuarantineItem};
 
 /// The reason of records that were over the limit of their stream for too long.
@@ -304,7 +304,12 @@ impl DestinationLoop {
         let moved_targets = self.setup.store.moved_targets();
         if reason == "out_of_order" && moved_targets.may_be_repeats(&self.setup.id, push.seqs.end) {
             // Another member has sent newer samples of these targets since the crash.
-            return self.count(name, push.portion, Outcome::Dropped(REPEATED_AFTER_CRASH), push.counted_items());
+            return self.count(
+                name,
+                push.portion,
+                Outcome::Dropped(DropRule::RepeatedAfterCrash.name()),
+                push.counted_items(),
+            );
         }
         if push.content == Content::StartZeros {
             // The receiver has the series. The zeros are not records, and a replay would look like a reset.

@@ -16,12 +16,11 @@
 //!
 //! A line of a file is *open* after a batch if it ends in a later one. The cursor must stay before its beginning.
 
-use metrics::remote_write::{HISTOGRAMS_OFF, RELABELLED};
+use model::drop_rule::DropRule::{self, NativeHistogramsOff, SeriesNotOtlp, WriteRelabel};
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Instant;
 use store::{Counts, Coverage, CursorStep, Outcome};
-use telemetry::destination::NOT_OTLP;
 
 /// Once there are this many batches, adjacent ones without a [`CursorTracker::hold`] are merged.
 const MERGE_FROM: usize = 256;
@@ -31,7 +30,11 @@ const EXCLUDED_MAX: usize = 256;
 fn coverage_of(outcome: Outcome) -> Coverage {
     match outcome {
         Outcome::Sent | Outcome::Unwanted => Coverage::Selected,
-        Outcome::Dropped(RELABELLED | HISTOGRAMS_OFF | NOT_OTLP) => Coverage::Encoded,
+        Outcome::Dropped(rule)
+            if matches!(DropRule::from_name(rule), Some(WriteRelabel | NativeHistogramsOff | SeriesNotOtlp)) =>
+        {
+            Coverage::Encoded
+        }
         Outcome::Earlier | Outcome::Dropped(_) | Outcome::Damaged | Outcome::Quarantined(_) => Coverage::Unknown,
     }
 }
@@ -406,7 +409,7 @@ mod tests {
             tracker.finish(frame, Sent, 1);
         }
         tracker.finish(10, Quarantined("refused"), 1);
-        tracker.finish(20, Outcome::Dropped(RELABELLED), 1);
+        tracker.finish(20, Outcome::Dropped(DropRule::WriteRelabel.name()), 1);
         let selected = Coverage::Selected;
         let expected = [(0..3, selected), (4..10, selected), (20..30, Coverage::Encoded), (30..40, selected)];
         assert_eq!(tracker.step(ALL).unwrap().confirmed, expected);

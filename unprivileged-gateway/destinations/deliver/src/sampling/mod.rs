@@ -18,7 +18,7 @@ mod sampler;
 mod stream;
 
 use component::{Component, PrepareError, Prepared, Role, Task};
-use config::{Config, DestinationKind, Routing, TailSampling};
+use config::{Config, Routing, TailSampling};
 use logs::chunk::FileLabels;
 use model::signal::Signal;
 use sampler::Sampler;
@@ -55,8 +55,8 @@ impl SamplerSettings {
     /// Returns the settings for each destination that has `tail_sampling`.
     pub fn all(config: &Config) -> impl Iterator<Item = SamplerSettings> {
         config.send.all().filter_map(|(name, destination)| {
-            let sampling = destination.tail_sampling()?.clone();
-            let id = DestinationId::new(DestinationKind::Otlp.name(), name);
+            let sampling = destination.facts().tail_sampling?.clone();
+            let id = DestinationId::new(destination.kind().name(), name);
 
             Some(SamplerSettings {
                 sampling,

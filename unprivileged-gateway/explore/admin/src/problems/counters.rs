@@ -1,24 +1,12 @@
 //! Turns each increase of a counter of losses or failures into an event of the list of problems.
 //!
-//! A drop by a rule that is not in [`INTENDED`] is a loss, so a new rule cannot lose records in silence.
+//! A drop by a rule that is not known to be intended is a loss, so a new rule cannot lose records in silence.
 
+use model::drop_rule::DropRule;
 use model::signal::Signal;
 use std::collections::HashMap;
 use telemetry::problems::{EVENT_LIFETIME, Finding, Kind, LOSS_LIFETIME, Unit};
 use telemetry::{StatusSnapshot, Telemetry};
-
-/// The rules that drop only what the operator has asked to drop, or what the backend already has.
-const INTENDED: [&str; 9] = [
-    store::moved_targets::REPEATED_AFTER_CRASH,
-    store::INTAKE_OFF,
-    "series_not_otlp",
-    "write_relabel",
-    "native_histograms_off",
-    "not_newer",
-    store::DISCARDED,
-    "forget",
-    "purged",
-];
 
 /// The last value of each counter, by the kind and cause of its problem.
 #[derive(Default)]
@@ -99,13 +87,16 @@ fn totals(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<(Finding, u64
 }
 
 fn dropped(subject: &str, signal: Signal, rule: &str, records: u64) -> Option<(Finding, u64)> {
-    if records == 0 || INTENDED.contains(&rule) {
+    let known = DropRule::from_name(rule);
+    if records == 0 || known.is_some_and(DropRule::is_intended) {
         return None;
     }
-    let remedy = match rule {
-        store::AT_MOST | store::MAX_AGE => "Find out why the destination is behind, or raise that limit.",
-        store::WAL_FULL => "Restore the destination, or raise `storage.max`. Another backend has these records.",
-        store::QUARANTINE_FULL => "Fix the cause of the rejections, which `gateway wal quarantine list` shows.",
+    let remedy = match known {
+        Some(DropRule::AtMost | DropRule::MaxAge) => "Find out why the destination is behind, or raise that limit.",
+        Some(DropRule::WalFull) => {
+            "Restore the destination, or raise `storage.max`. Another backend has these records."
+        }
+        Some(DropRule::QuarantineFull) => "Fix the cause of the rejections, which `gateway wal quarantine list` shows.",
         _ => "docs/alerts.md#datadropped explains each rule.",
     };
     let finding = Finding::new(Kind::RecordsDropped, subject, format!("{signal} were dropped by `{rule}`"), remedy);

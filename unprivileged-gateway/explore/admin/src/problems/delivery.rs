@@ -1,5 +1,7 @@
 //! Reports the WALs that refuse records, and the destinations that do not get theirs.
 
+use model::destination::DestinationClass;
+use model::drop_rule::DropRule;
 use std::time::Duration;
 use telemetry::problems::{Finding, Kind, Observations, Unit};
 use telemetry::{Condition, DestinationState, DestinationStatus, LogStatus, QUARANTINE, StatusSnapshot};
@@ -15,14 +17,14 @@ const CATCHING_UP: Duration = Duration::from_secs(10);
 /// A WAL is at risk if it will refuse records within this time.
 const FULL_SOON_S: f64 = 600.0;
 
-pub(super) fn observe(snapshot: &StatusSnapshot, max_delay: Duration, now_ms: u64, observed: &mut Observations) {
+pub(super) fn observe(snapshot: &StatusSnapshot, now_ms: u64, observed: &mut Observations) {
     for log in snapshot.logs.iter().filter(|log| log.served) {
         observed.findings.extend(of_wal(log, snapshot));
     }
     for destination in snapshot.backends() {
         let waiting = destination.totals().waiting.records;
         if waiting > 0 {
-            observed.findings.extend(of_destination(destination, waiting, max_delay, now_ms));
+            observed.findings.extend(of_destination(destination, waiting, now_ms));
         }
     }
     observed.findings.extend(of_quarantine(snapshot));
@@ -62,13 +64,14 @@ fn stalled_bytes_per_s(log: &LogStatus, snapshot: &StatusSnapshot) -> f64 {
     let ledgers = snapshot.backends().filter(is_stalled).flat_map(|to| &to.ledgers);
     let backlogs = ledgers.filter(|ledger| ledger.signal.name() == log.name);
     // A backlog that is being shortened no longer grows, and its drops are a problem of their own.
-    let backlogs = backlogs.filter(|ledger| !ledger.dropped.contains_key(store::WAL_FULL)).map(|ledger| ledger.waiting);
+    let backlogs =
+        backlogs.filter(|ledger| !ledger.dropped.contains_key(DropRule::WalFull.name())).map(|ledger| ledger.waiting);
     let lasting = backlogs.filter(|waiting| waiting.oldest_age_s * 1e3 >= DOWN_AFTER_MS as f64);
     lasting.map(|waiting| waiting.bytes as f64 / waiting.oldest_age_s).fold(0.0, f64::max)
 }
 
 /// Returns why a destination has a backlog, unless that is normal.
-fn of_destination(to: &DestinationStatus, waiting: u64, max_delay: Duration, now_ms: u64) -> Vec<Finding> {
+fn of_destination(to: &DestinationStatus, waiting: u64, now_ms: u64) -> Vec<Finding> {
     if let Some(finding) = needs_operator(to) {
         return vec![finding.costing(waiting, Unit::RecordsWaiting)];
     }
@@ -76,7 +79,7 @@ fn of_destination(to: &DestinationStatus, waiting: u64, max_delay: Duration, now
     if !partial.is_empty() {
         return partial;
     }
-    let finding = outage(to, now_ms).or_else(|| lag(to, max_delay));
+    let finding = outage(to, now_ms).or_else(|| lag(to));
     finding.map(|finding| finding.costing(waiting, Unit::RecordsWaiting)).into_iter().collect()
 }
 
@@ -133,8 +136,10 @@ fn partial_failures(to: &DestinationStatus) -> Vec<Finding> {
 fn outage(to: &DestinationStatus, now_ms: u64) -> Option<Finding> {
     let Condition { failing_since_ms, limited, .. } = &to.condition;
     let since_ms = (*failing_since_ms)?;
-    let (after_ms, remedy) = match to.info.kind.as_str() {
-        "edge" => (CORE_DOWN_AFTER_MS, "Check the core and the network to it. The records stay in the WAL."),
+    let (after_ms, remedy) = match to.info.class {
+        DestinationClass::Gateway => {
+            (CORE_DOWN_AFTER_MS, "Check the core and the network to it. The records stay in the WAL.")
+        }
         _ => (DOWN_AFTER_MS, "Restore the backend, or correct its URL. Its records stay in the WAL."),
     };
     if to.state != DestinationState::Retrying || !limited.is_empty() || now_ms.saturating_sub(since_ms) < after_ms {
@@ -142,16 +147,16 @@ fn outage(to: &DestinationStatus, now_ms: u64) -> Option<Finding> {
     }
 
     let error = to.last_error.as_ref().map_or("no response", |error| &error.text);
-    if error.starts_with(store::saved_state::CANNOT_READ) {
+    if to.condition.is_disk_unreadable {
         let remedy = "Check the disk of `storage.path`. Delivery continues when it can be read.";
         return Some(Finding::new(Kind::DestinationDown, to.info.label(), error, remedy).since(since_ms));
     }
     Some(Finding::new(Kind::DestinationDown, to.info.label(), format!("it is down: {error}"), remedy).since(since_ms))
 }
 
-fn lag(to: &DestinationStatus, max_delay: Duration) -> Option<Finding> {
+fn lag(to: &DestinationStatus) -> Option<Finding> {
     let oldest_s = to.totals().waiting.oldest_age_s;
-    if oldest_s < (BEHIND_AFTER + max_delay).as_secs_f64() {
+    if oldest_s < (BEHIND_AFTER + to.info.allowed_delay).as_secs_f64() {
         return None;
     }
 

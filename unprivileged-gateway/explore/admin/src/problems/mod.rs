@@ -55,7 +55,7 @@ pub(super) fn update(app: &App, snapshot: &StatusSnapshot, max_age: Duration) {
     let config = parts.reloads.status();
     let mut observed = Observations::default();
     last.counters.note_increases(&parts.telemetry, snapshot);
-    delivery::observe(snapshot, app.schedule.max_delay(), now.unix_ms, &mut observed);
+    delivery::observe(snapshot, now.unix_ms, &mut observed);
     // The problem `clock_unset` already says why records wait.
     if parts.wal.store().is_ok_and(|(store, _)| store.unset_clock().is_waiting()) {
         observed.findings.retain(|finding| finding.kind != telemetry::problems::Kind::DestinationBehind);

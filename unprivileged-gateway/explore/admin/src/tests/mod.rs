@@ -106,6 +106,7 @@ fn fixture_of(
         url: "http://127.0.0.1:3100".to_owned(),
         host: "127.0.0.1:3100".to_owned(),
         tenant: String::new(),
+        ..DestinationInfo::default()
     });
     let quarantined = [("line_too_long", RecordsAndBytes { records: 1, bytes: 9 })];
     let settled = FinishedRecords { sent: 7, sent_bytes: 700, quarantined: &quarantined, ..FinishedRecords::default() };

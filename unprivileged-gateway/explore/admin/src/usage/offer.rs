@@ -18,6 +18,7 @@ use axum::response::Response;
 use config::{Config, DestinationKind};
 use expression::MESSAGE_NAME;
 use http::StatusCode;
+use model::destination::DestinationClass;
 use model::signal::Signal;
 use model::visible::is_hidden;
 use std::sync::Arc;
@@ -111,7 +112,7 @@ fn can_be_summed(metric: &UsageCause) -> bool {
 }
 
 fn is_edge(destination: &str) -> bool {
-    destination.split('/').next() == Some(DestinationKind::Edge.name())
+    destination.split('/').next().and_then(DestinationKind::class_of) == Some(DestinationClass::Gateway)
 }
 
 /// Whether a rule can hold this name literally: it has no wildcard, invisible character or reference to a variable.

@@ -222,9 +222,7 @@ class LogsPage {
 
   #query(): Query {
     const { q, level, service, trace_id, namespace, pod, pattern = '' } = this.#args();
-    // In the links of earlier versions, the filter of a pattern may be a term.
-    const text = pattern.startsWith('/') ? { q: `${pattern} ${q}` } : { q, pattern };
-    return { ...text, level, service, trace_id, namespace, pod };
+    return { q, pattern, level, service, trace_id, namespace, pod };
   }
 
   #bounds(): { from_ms: number; to_ms: number | undefined } {

@@ -1,5 +1,5 @@
 // The list of problems at the top of Overview, with one line for each, and what is collected of all that exists.
-import type { Problem, ProblemList, StatusResponse } from '../api/types';
+import type { Problem, StatusResponse } from '../api/types';
 import { fill, h, text } from '../dom/element';
 import * as format from '../dom/format';
 import { link, setMark, stateMark, withCode } from '../dom/parts';
@@ -37,7 +37,7 @@ export function problemList(): Part {
   return {
     el,
     update(status) {
-      const shown: ProblemList = status.problems ?? { problems: [], omitted: 0, coverage: [] };
+      const shown = status.problems;
       const { state, badge } = headline(status);
       setMark(mark, state);
       text(title, badge || whyEmpty(status));
@@ -74,7 +74,6 @@ function arrange(list: HTMLElement, rows: HTMLElement[]): void {
 }
 
 function whyEmpty(status: StatusResponse): string {
-  if (!status.problems) return 'This version of the gateway has no list of problems';
   if (!status.ready.ok) return `Not ready: ${format.shown(status.ready.why.join('; '))}`;
   if (status.is_asking_nodes) return 'Asking the other nodes';
   return status.nodes ? `No problems on ${format.counted(status.nodes.count, 'node')}` : 'No problems';

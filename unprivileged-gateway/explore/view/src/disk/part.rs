@@ -134,7 +134,7 @@ pub struct Part {
     /// The time before which a node has deleted records, in Unix milliseconds.
     pub(super) deleted_before_ms: Option<u64>,
     pub nodes: Vec<NodeAnswer>,
-    /// Whether the responding node supports search operators. Earlier versions treat them as ordinary words.
+    /// Version 0.7.0 discards a part of a search with operators unless this is set.
     pub knows_operators: bool,
     #[serde(skip)]
     bytes: usize,

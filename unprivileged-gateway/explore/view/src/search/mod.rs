@@ -40,12 +40,6 @@ pub fn explain(text: &str, signal: Signal) -> api::SearchTerms {
     }
 }
 
-/// Whether a search may have more than earlier versions understand: words, phrases, expressions and exclusions.
-pub fn has_operators(text: &str) -> bool {
-    text.contains(['=', ':', '<', '>', '(', '*', '\'', '~'])
-        || text.split_whitespace().any(|word| ["OR", "AND", "NOT"].contains(&word))
-}
-
 /// Returns the level that a user means by a name such as `WARNING`.
 pub fn level_named(name: &str) -> Option<&'static str> {
     logs::level::named(name.as_bytes()).or(name.eq_ignore_ascii_case(UNKNOWN).then_some(UNKNOWN))

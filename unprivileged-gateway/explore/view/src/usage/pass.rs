@@ -12,6 +12,7 @@ use config::{Config, DestinationKind};
 use expression::{Arena, Draft, Field, Name, Value};
 use logs::chunk::FileLabels;
 use metrics::relabel::Rules;
+use model::destination::DestinationClass;
 use model::envelope::FrameKind;
 use model::labels::{LabelsBuilder, NAME};
 use model::signal::Signal;
@@ -286,7 +287,8 @@ impl Counter {
 
         let frames = undelivered(frame);
         let merged = outlet.merge(&frames[0]);
-        let is_forwarded = id.kind() == DestinationKind::Edge.name() && chunk.is_some_and(|it| outlet.forwards(it));
+        let is_gateway = DestinationKind::class_of(id.kind()) == Some(DestinationClass::Gateway);
+        let is_forwarded = is_gateway && chunk.is_some_and(|it| outlet.forwards(it));
         let routed = if is_forwarded {
             Routed { sent: frames.to_vec(), unwanted: Vec::new() }
         } else {

@@ -39,9 +39,9 @@ pub(super) fn deliveries(config: &Config) -> Deliveries {
     let delivery = |to: DestinationRef<'_>| Delivery {
         signals: to.signals().to_vec(),
         routing: to.routing(),
-        write_relabel: to.series_writer().map(|to| to.write_relabel.clone()).unwrap_or_default(),
+        write_relabel: to.facts().series_writer.map(|to| to.write_relabel.clone()).unwrap_or_default(),
         takes_series: to.takes_series(),
-        samples_traces: to.tail_sampling().is_some(),
+        samples_traces: to.facts().tail_sampling.is_some(),
     };
     let open = config.send.all().filter(|(_, to)| to.common().intake);
     open.map(|(name, to)| (format!("{}/{name}", to.kind()), delivery(to))).collect()

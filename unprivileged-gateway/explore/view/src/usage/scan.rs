@@ -254,7 +254,7 @@ impl<'a> Scan<'a> {
                 passes.insert((signal, at), [pass(0, &old)?, pass(1, &new)?]);
             }
         }
-        Ok(Scan { files, failure, passes, trial, has_edge: !config.send.edge.is_empty(), now_ms, sums })
+        Ok(Scan { files, failure, passes, trial, has_edge: config.send.gateways().next().is_some(), now_ms, sums })
     }
 
     fn whole_records(&self, signal: Signal) -> WholeRecords {

@@ -39,7 +39,7 @@ impl Format {
         let files = Arc::new(files.clone());
         let options = match config.send.find(id.as_str()) {
             Some(to) => to.loki_options(files.clone()),
-            None if DestinationKind::from_name(id.kind()).is_some_and(DestinationKind::takes_loki_entries) => {
+            None if DestinationKind::from_name(id.kind()).is_some_and(|kind| kind.facts().takes_loki_entries) => {
                 Some(Options { files: files.clone(), ..Options::default() })
             }
             None => None,

@@ -214,7 +214,7 @@ fn queries(api: &mut Document) {
         .parameters::<ProfileParameters>()
         .errors(&[(404, "No samples match, and the format is `folded` or `pprof`."), NO_VIEW]);
     profile::<ProfileResponse>(api.route("GET /api/v1/stored/profile", "Merges the matching profiles in the WAL."))
-        .parameters::<StoredProfileParameters>()
+        .parameters::<ProfileParameters>()
         .errors(&[(404, "The gateway stores no profiles, or no samples match and the format is not `json`.")]);
     api.route("GET /api/v1/stored/logs", "Returns the matching log lines of the WAL in order of arrival.")
         .parameters::<StoredLogsParameters>()

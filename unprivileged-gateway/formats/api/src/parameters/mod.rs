@@ -85,8 +85,6 @@ pub struct Declaration {
     pub is_required: bool,
     /// Whether only other nodes may send it.
     pub is_internal: bool,
-    /// Whether a flag is encoded as `true` instead of `1`. Nodes before version 0.6.0 know one spelling of each flag.
-    pub is_word: bool,
 }
 
 impl Declaration {
@@ -234,8 +232,7 @@ fn set_fields(fields: &mut [Field<'_>], declared_name: &str, name: &str, text: &
 fn encode(fields: &[Field<'_>]) -> String {
     let mut pairs = Vec::new();
     for Field { declaration, value } in fields {
-        for (name, text) in value.pairs(declaration.name) {
-            let pair = (name, if declaration.is_word { "true".to_owned() } else { text });
+        for pair in value.pairs(declaration.name) {
             if !pairs.contains(&pair) {
                 pairs.push(pair);
             }

@@ -172,7 +172,6 @@ parameters!(
         /// The time from which spans count. The default is an hour ago.
         pub from_ms: Option<u64>,
         /// Set by nodes, which ask each other for the summaries of their traces.
-        #[parameter(is_word = true)]
         pub part: bool,
         /// `cluster` (the default), `edges` for this node and its edges, or `node`.
         pub scope: Option<Scope>,
@@ -202,7 +201,6 @@ parameters!(
         /// Restricts the release to one destination, as `KIND/NAME`.
         pub destination: String,
         /// With `true`, the records are only counted.
-        #[parameter(is_word = true)]
         pub dry_run: bool,
     }
 
@@ -264,7 +262,6 @@ parameters!(
         /// `node` (the default), `edges` for this node and its edges, or `cluster`.
         pub scope: Option<Scope>,
         /// Without `true`, the records are only counted.
-        #[parameter(is_word = true)]
         pub confirm: bool,
     }
 
@@ -272,7 +269,6 @@ parameters!(
         /// `node` (the default), `edges` for this node and its edges, or `cluster`.
         pub scope: Option<Scope>,
         /// Whether it is no error that a node does not have the destination.
-        #[parameter(is_word = true)]
         pub if_known: bool,
     }
 );

@@ -179,19 +179,11 @@ parameters!(
         pub timeline: bool,
         /// The time after which a search of all nodes returns the newest part of the range. The default is 20,000.
         pub wait_ms: Option<u64>,
-        /// Earlier clients send it, and it has no effect on profiles.
-        pub limit: Option<usize>,
     }
 
     pub struct SearchProfileParameters {
         pub profiles: ProfileParameters,
         /// `cluster` (the default), `edges` for this node and its edges, or `node`.
-        pub scope: Option<Scope>,
-    }
-
-    pub struct StoredProfileParameters {
-        pub profiles: ProfileParameters,
-        /// Earlier clients send it, and only this node is read.
         pub scope: Option<Scope>,
     }
 
@@ -236,10 +228,6 @@ parameters!(
         pub cursor: String,
         /// `node` (the default), `edges` for this node and its edges, or `cluster`.
         pub scope: Option<Scope>,
-        /// Earlier clients send it, and it has no effect.
-        pub order: Option<PageOrder>,
-        /// Earlier clients send it, and it has no effect.
-        pub limit: Option<usize>,
         /// Makes `next` name this node.
         #[parameter(is_internal = true)]
         pub positions: bool,

@@ -4,16 +4,15 @@
 
 use super::fields::put;
 use super::{Fields, Record};
-use crate::cri::{self, Stream};
+use crate::cri::Stream;
 use crate::level::{self, LEVELS};
 use model::{Malformed, wire};
 use std::borrow::Cow;
-use std::io::Write;
 
-/// The byte for [`level::NO_LEVEL`]. Earlier versions read it as 0.
+/// The byte for [`level::NO_LEVEL`].
 const NO_LEVEL: u8 = 255;
 
-/// This is added to the byte of the level, and not to the flags, because earlier versions then lose only the level.
+/// This is added to the byte of the level.
 const TIME_OF_RECEIPT: u8 = 64;
 /// The bits of that byte which hold the level.
 const LEVEL_BITS: u8 = TIME_OF_RECEIPT - 1;
@@ -109,22 +108,6 @@ pub fn check(bytes: &[u8]) -> Result<(), Malformed> {
     Ok(())
 }
 
-/// Writes records as the lines of a file, which every release can read. Returns `None` if that form cannot hold them.
-pub fn as_lines(bytes: &[u8]) -> Option<Vec<u8>> {
-    let mut out = Vec::with_capacity(bytes.len() + bytes.len() / 4);
-    for record in records(bytes) {
-        if record.has_fields() || record.parsed_level.is_some() {
-            return None;
-        }
-        if let Some(stream) = record.stream {
-            write!(out, "{} {} F ", cri::time_text(record.at), stream.name()).ok()?;
-        }
-        out.extend_from_slice(&record.text);
-        out.push(b'\n');
-    }
-    Some(out)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -181,7 +164,7 @@ mod tests {
     proptest! {
             #[test]
             fn reading_arbitrary_bytes_never_panics(bytes in prop::collection::vec(0..64_u8, 0..120)) {
-                let _ = (check(&bytes), as_lines(&bytes));
+                let _ = check(&bytes);
     for record in records(&bytes) {
     let _ = record.labels.iter().chain(record.metadata.iter()).count();
     }

@@ -21,6 +21,7 @@ pub use partition::SeriesId;
 use crate::relabel::Rules;
 use crate::series::put_label;
 use model::Malformed;
+use model::drop_rule::DropRule;
 use model::edit::all;
 use model::labels::{LabelsBuilder, is_legacy_pair};
 use model::names::Names;
@@ -38,10 +39,6 @@ const CUSTOM_BUCKETS: u64 = 105;
 
 /// The rule under which histograms with custom buckets are dropped. The name is Alloy's.
 pub const CUSTOM_BUCKETS_DROPPED: &str = "nhcb_in_rw1_not_supported";
-/// The rule under which native histograms are dropped if they are disabled for the destination.
-pub const HISTOGRAMS_OFF: &str = "native_histograms_off";
-/// The rule under which relabelling drops series.
-pub const RELABELLED: &str = "write_relabel";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Protocol {
@@ -291,7 +288,7 @@ impl Encoder {
     ) -> Result<(), WireError> {
         let summary = summarize(self.histogram_rules(), series)?;
         if !self.put_series(series, whole, &summary, split_options, result)? {
-            result.count_dropped(Some((RELABELLED, summary.tally.items())));
+            result.count_dropped(Some((DropRule::WriteRelabel.name(), summary.tally.items())));
         }
         result.count_dropped(summary.dropped_histograms);
         Ok(())
@@ -306,9 +303,9 @@ impl Encoder {
         split_options: SplitOptions,
         result: &mut SplitRecord,
     ) -> Result<(), WireError> {
-        let dropped_before = result.dropped.get(HISTOGRAMS_OFF).copied();
+        let dropped_before = result.dropped.get(DropRule::NativeHistogramsOff.name()).copied();
         self.series(series, whole, split_options, result)?;
-        if result.dropped.get(HISTOGRAMS_OFF).copied() == dropped_before {
+        if result.dropped.get(DropRule::NativeHistogramsOff.name()).copied() == dropped_before {
             return Ok(());
         }
 
@@ -470,7 +467,7 @@ fn summarize(rules: HistogramRules, series: &[u8]) -> Result<SeriesSummary, Wire
 /// Checks whether a histogram can be sent. The inner `Err` is the rule that drops it.
 fn fits(rules: HistogramRules, histogram: &[u8]) -> Result<Result<(), &'static str>, WireError> {
     if !rules.native {
-        return Ok(Err(HISTOGRAMS_OFF));
+        return Ok(Err(DropRule::NativeHistogramsOff.name()));
     }
     if rules.custom_buckets {
         return Ok(Ok(()));

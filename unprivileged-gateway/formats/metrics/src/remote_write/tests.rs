@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::relabel::Rule;
+use model::drop_rule::DropRule;
 use proptest::prelude::*;
 use prost::Message;
 
@@ -284,7 +285,7 @@ fn the_series_wins_over_an_external_label_and_rules_come_after_both() {
         Encoder::new(options).split(&record.encode_to_vec(), SplitOptions::default()).expect("the record is valid");
     let got = read(Protocol::One, &result.parts[0]);
     assert_eq!(got[0].labels, labels(&[("__name__", "up"), ("cluster", "c1"), ("job", "node")]));
-    assert_eq!((got.len(), result.dropped), (1, [(RELABELLED, 1)].into()));
+    assert_eq!((got.len(), result.dropped), (1, [(DropRule::WriteRelabel.name(), 1)].into()));
 }
 
 #[test]
@@ -302,7 +303,7 @@ fn histograms_are_sent_only_where_enabled_and_supported() {
     assert_eq!(split(options(Protocol::One)), (1, [(CUSTOM_BUCKETS_DROPPED, 1)].into()));
     assert_eq!(split(options(Protocol::Two)), (2, BTreeMap::new()));
     let off = Options { native_histograms: false, ..options(Protocol::Two) };
-    assert_eq!(split(off), (0, [(HISTOGRAMS_OFF, 2)].into()));
+    assert_eq!(split(off), (0, [(DropRule::NativeHistogramsOff.name(), 2)].into()));
 }
 
 #[test]
@@ -353,7 +354,10 @@ fn exemplars_of_a_dropped_histogram_are_dropped_too() {
         let off = Options { native_histograms: false, ..options(protocol) };
         let result = Encoder::new(off).split(&record, SplitOptions::default()).expect("the record is valid");
         assert_eq!(read(protocol, &result.parts[0]).last(), Some(&one("x", "node", 1.0)));
-        assert_eq!((result.parts[0].tally.exemplars, result.dropped), (0, [(HISTOGRAMS_OFF, 1)].into()));
+        assert_eq!(
+            (result.parts[0].tally.exemplars, result.dropped),
+            (0, [(DropRule::NativeHistogramsOff.name(), 1)].into())
+        );
     }
 }
 
@@ -380,7 +384,7 @@ fn a_dropped_histogram_keeps_its_count_and_sum_unless_it_has_classic_series() {
         let mut encoder = Encoder::new(Options { native_histograms: false, ..options(protocol) });
         let result = encoder.split(&record, SplitOptions::default()).unwrap();
         assert_eq!(bits(&read(protocol, &result.parts[0])), bits(&expected));
-        assert_eq!((result.added, result.dropped), (6, [(HISTOGRAMS_OFF, 3)].into()));
+        assert_eq!((result.added, result.dropped), (6, [(DropRule::NativeHistogramsOff.name(), 3)].into()));
         assert_eq!(encoder.split_pushed(&record).unwrap().parts[0].tally.items(), 1);
     }
 }

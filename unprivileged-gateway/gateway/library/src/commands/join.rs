@@ -81,7 +81,7 @@ fn read_line(prompt: &mut dyn Write) -> io::Result<String> {
 fn choose<'a>(config: &'a Config, wanted: Option<&str>) -> Result<(&'a String, &'a EdgeDestination), String> {
     let is_candidate =
         |(name, to): &(&String, &EdgeDestination)| to.tls.is_none() && wanted.is_none_or(|it| it == *name);
-    let candidates: Vec<_> = config.send.edge.iter().filter(is_candidate).collect();
+    let candidates: Vec<_> = config.send.gateways().filter(is_candidate).collect();
 
     match candidates[..] {
         [only] => Ok(only),

@@ -134,7 +134,7 @@ fn joining(config: &Config, results: &mut Vec<PreflightResult>) {
         add("receive.edge.join.key_file".to_owned(), opened.map(|_| "the secret can be used"));
     }
 
-    for (name, to) in config.send.edge.iter().filter(|(_, to)| to.tls.is_none()) {
+    for (name, to) in config.send.gateways().filter(|(_, to)| to.tls.is_none()) {
         let found = match (Identity::new(storage, name, to.common.was.as_deref()).has_joined(), &to.join_token_file) {
             (Err(error), _) => Err(error.to_string()),
             (Ok(true), _) => Ok("this gateway has joined"),
@@ -298,9 +298,9 @@ fn backends(config: &Config) -> Vec<PreflightResult> {
     };
     let try_one = async |(name, to): (&String, DestinationRef<'_>)| {
         let trying = async {
-            match to {
-                DestinationRef::Edge(edge) => resolve(&edge.endpoint).await,
-                _ => deliver::check::try_destination(&format!("{}/{name}", to.kind()), to)
+            match to.facts().gateway {
+                Some(gateway) => resolve(&gateway.endpoint).await,
+                None => deliver::check::try_destination(&format!("{}/{name}", to.kind()), to)
                     .await
                     .map_err(|e| e.to_string()),
             }

@@ -23,10 +23,6 @@ pub fn run(
     let response = match Client::new(config).and_then(|client| client.get::<WithJson<ProblemsResponse>>(&path, TIMEOUT))
     {
         Ok(response) => response,
-        Err(ClientError::Refused { status: 404, .. }) => {
-            writeln!(err, "error: the running gateway is of an earlier version, and has no list; use `gateway top`")?;
-            return Ok(Exit::Unavailable);
-        }
         Err(error) => return error.report(err),
     };
 

@@ -11,8 +11,7 @@ use std::io::{self, Write};
 
 /// Exits with 69 if a node has failed.
 pub fn run(config: &Config, args: &SamplingArgs, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
-    let sampled = config.send.otlp.iter().filter_map(|(name, to)| Some((name, to.tail_sampling.as_ref()?)));
-    let sampled: Vec<_> = sampled.collect();
+    let sampled = Vec::from_iter(config.send.sampled().map(|(name, _, sampling)| (name, sampling)));
     if sampled.is_empty() {
         writeln!(
             err,

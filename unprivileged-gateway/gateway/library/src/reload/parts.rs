@@ -109,11 +109,9 @@ impl SharedServices {
         watched.pods.require(stages.pod_needs(config));
         storage.set_stages(stages);
 
-        // Only remote write 2.0 and OTLP carry the start times of scraped series.
-        let needs_start_times = config.send.remote_write.values().any(|to| to.protocol == 2)
-            || config.send.otlp.values().any(|to| to.series);
+        let needs_start_times = config.send.all().any(|(_, to)| to.facts().needs_start_times);
         targets.start_timestamps.store(needs_start_times, Ordering::Relaxed);
-        let has_neighbours = !config.send.edge.is_empty() || self.cluster.may_span_machines();
+        let has_neighbours = config.send.gateways().next().is_some() || self.cluster.may_span_machines();
         for registry in [&targets.registry, &watched.profiles] {
             registry.name_loopback_targets(has_neighbours.then_some(&config.node.name));
         }

@@ -7,13 +7,13 @@ use loadgen::sink::Sink;
 use loadgen::sink::fault::Fault;
 use loadgen::sink::series::{Family, OrderingRules, identity};
 use metrics::series::{SeriesWriter, Type};
+use model::drop_rule::DropRule;
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
 use opentelemetry_proto::tonic::metrics::v1::metric::Data;
 use opentelemetry_proto::tonic::metrics::v1::{
     Gauge, Metric, NumberDataPoint, ResourceMetrics, ScopeMetrics, number_data_point,
 };
 use std::time::Duration;
-use store::AT_MOST;
 use testkit::eventually_async;
 
 /// Each target has a hundred series. The receiver fails on exactly one, the culprit.
@@ -229,11 +229,15 @@ async fn failing_records_can_be_set_aside_and_at_most_drops_the_oldest() {
     let before = requests(&sink);
     eventually_async("the new rounds are tried", TIMEOUT, || requests(&sink) > before).await;
     let next = feeder.next_seq();
-    feeder.destination().drop_below(next - u64::from(2 * PLAN.targets), store::DropRule::AtMost);
+    feeder.destination().drop_below(next - u64::from(2 * PLAN.targets), store::Floor::AtMost);
     eventually_async("the oldest records are dropped", TIMEOUT, || feeder.ledger().waiting.records == 2 * all).await;
     sink.fault(Fault::default());
     let ledger = feeder.drained().await;
-    assert_eq!((ledger.dropped.get(AT_MOST), ledger.quarantined_records()), (Some(&(2 * all)), all), "{ledger:?}");
+    assert_eq!(
+        (ledger.dropped.get(DropRule::AtMost.name()), ledger.quarantined_records()),
+        (Some(&(2 * all)), all),
+        "{ledger:?}"
+    );
     let rounds = |rounds: std::ops::Range<u32>| rounds.flat_map(|round| (0..PLAN.targets).map(move |t| (t, round)));
     assert_eq!((missing(&sink, &PLAN, rounds(0..3)), missing(&sink, &PLAN, rounds(3..5))), (3 * all, 0));
     assert!(ledger.adds_up(), "{ledger:?}");

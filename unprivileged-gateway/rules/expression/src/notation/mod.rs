@@ -47,31 +47,10 @@ pub enum Place {
     TenantRule,
 }
 
-/// What a condition with a [`Mistake`] does for the records on which its two readings disagree.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum InDoubt {
-    AsWritten,
-    /// This is for a rule that hides something.
-    Selects,
-    /// This is for a rule that removes records.
-    Spares,
-}
-
-impl InDoubt {
-    fn negated(self) -> InDoubt {
-        match self {
-            InDoubt::AsWritten => InDoubt::AsWritten,
-            InDoubt::Selects => InDoubt::Spares,
-            InDoubt::Spares => InDoubt::Selects,
-        }
-    }
-}
-
 /// Compiles the conditions and statements of one signal.
 pub struct Compiler<'a> {
     pub signal: Signal,
     pub place: Place,
-    pub in_doubt: InDoubt,
     /// The context of the paths of OTTL that name none.
     pub context: Option<Level>,
     /// The names of the sources that this gateway can get records from, if they are known.
@@ -134,12 +113,7 @@ impl Compiler<'_> {
             Selector::Any(selectors) => {
                 Some(compile_all(selectors)).filter(|conditions| !conditions.is_empty()).map(Condition::any)
             }
-            Selector::Not(selector) => {
-                self.in_doubt = self.in_doubt.negated();
-                let condition = self.condition(selector);
-                self.in_doubt = self.in_doubt.negated();
-                condition.map(Condition::negated)
-            }
+            Selector::Not(selector) => self.condition(selector).map(Condition::negated),
             Selector::Field { key, name, test } => {
                 self.field(key, name, test).inspect(|it| self.check_tree(key, &it.0))
             }
@@ -183,40 +157,21 @@ impl Compiler<'_> {
             }
         }
 
-        let written = query.into_condition();
-        let Some(mistake) = mistake::find_for(text, self.signal, purpose) else {
-            self.check_tree(key, &written.0);
-            return Some(written);
-        };
-        self.report_mistake(key, &mistake);
-
-        let meant = match mistake.ambiguity {
-            Some(_) => Some(Query::compile_as(query::Reading::Loki, text, self.signal, purpose)),
-            None => mistake.respelled.map(|text| Query::compile(&text, self.signal, purpose)),
-        };
-        let meant = meant.map(Query::into_condition);
-        Some(match self.in_doubt {
-            InDoubt::AsWritten => written,
-            InDoubt::Selects => Condition::any(vec![written, meant.unwrap_or_default()]),
-            InDoubt::Spares => Condition::all(vec![written, meant.unwrap_or(Condition::any(Vec::new()))]),
-        })
+        if let Some(mistake) = mistake::find_for(text, self.signal, purpose) {
+            self.report_mistake(key, &mistake);
+            return None;
+        }
+        Some(query.into_condition()).inspect(|condition| self.check_tree(key, &condition.0))
     }
 
     fn report_mistake(&mut self, key: &str, Mistake { what, respelled, ambiguity }: &Mistake) {
-        let mut help = match respelled {
+        let help = match respelled {
             Some(respelled) => format!("write `{respelled}`, or put a text that you search for in double quotes"),
             None => ambiguity
                 .unwrap_or("write a condition such as `status>=500` or `{service=\"shop\"} |= \"timeout\"`")
                 .to_owned(),
         };
-        help += match (self.in_doubt, respelled.as_deref().or(*ambiguity)) {
-            (InDoubt::AsWritten, _) => "",
-            (InDoubt::Selects, Some(_)) => "; until then, a record matches if it does in either reading",
-            (InDoubt::Selects, None) => "; until then, every record matches",
-            (InDoubt::Spares, Some(_)) => "; until then, a record matches only if it does in both readings",
-            (InDoubt::Spares, None) => "; until then, no record matches",
-        };
-        self.report(Severity::Warning, key, format!("has {what}"), help);
+        self.report(Severity::Error, key, format!("has {what}"), help);
     }
 
     pub fn statement(&mut self, key: &str, text: &str) -> Option<crate::Statement> {

@@ -1,8 +1,8 @@
 //! Reads a log query of Loki's LogQL into the tree of a search.
 //!
 //! It knows stream selectors, line filters, `| json`, `| logfmt` and label filters. Invariant: a query without a
-//! [`Doubt`] selects what Loki selects, except as `docs/guides/search.md` says. One with a doubt is still read, so
-//! that its configuration loads. Limitation: stages that change a line or its labels, and metric queries, are errors.
+//! [`Doubt`] selects what Loki selects, except as `docs/guides/search.md` says. One with a doubt is still read for
+//! a search. Limitation: stages that change a line or its labels, and metric queries, are errors.
 
 use super::syntax::{OPERATORS, Syntax, WORDS_MAX, exact, field, joined, lenient_string};
 use crate::Name;

@@ -70,10 +70,6 @@ impl Query {
     pub(crate) fn compile(text: &str, signal: Signal, purpose: Purpose) -> Query {
         let is_clear = matches!(logql::parse(text, Reading::Loki), Some(Ok(LogQuery { doubt: None, .. })));
         let reading = if is_clear && signal == Signal::Logs { Reading::Loki } else { Reading::Search };
-        Query::compile_as(reading, text, signal, purpose)
-    }
-
-    pub(crate) fn compile_as(reading: Reading, text: &str, signal: Signal, purpose: Purpose) -> Query {
         let (syntax, word_count) = match logql::parse(text, reading) {
             Some(Ok(query)) => (query.syntax, syntax::words(text).count()),
             _ => syntax::parse(text),

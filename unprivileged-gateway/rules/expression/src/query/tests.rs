@@ -227,7 +227,6 @@ fn a_condition_has_the_same_notation_for_all_signals() {
         let mut findings = Vec::new();
         let mut compiler = notation::Compiler {
             signal,
-            in_doubt: notation::InDoubt::AsWritten,
             place: notation::Place::Destination,
             context: None,
             sources: None,

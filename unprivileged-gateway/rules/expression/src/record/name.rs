@@ -313,21 +313,6 @@ impl Name {
         self.finds(key) || self.hidden_metadata().is_some_and(|name| is_other_spelling(name.as_bytes(), key))
     }
 
-    /// Whether it is the name that Loki or Prometheus gives to something that an OTLP record calls differently.
-    pub fn is_of_backend(&self) -> bool {
-        let has_underscore = self.meaning.is_none() && self.key.trim_matches('_').contains('_');
-        let is_label = &*self.key == "app" && self.signal == Logs && !self.is_explicit;
-        self.is_derived && !self.key.contains('.') || self.has_other_spellings() && has_underscore || is_label
-    }
-
-    /// Whether it is one of [`DERIVED_NAMES`], and has a value for the lines of files, Loki pushes and syslog too.
-    pub fn is_derived_for_lines(&self) -> bool {
-        use Field::{LogLevel, SeverityNumber, SeverityText};
-        let is_of_lines =
-            matches!(self.meaning, Some(Meaning::Service | Meaning::Field(LogLevel | SeverityNumber | SeverityText)));
-        self.is_derived && self.signal == Logs && is_of_lines
-    }
-
     /// Returns the level of what it means besides an attribute.
     pub(crate) fn level(&self) -> Level {
         match self.meaning {

@@ -5,6 +5,7 @@
 
 mod delete;
 mod drop;
+mod labels;
 pub(crate) mod metric;
 mod parse;
 pub(crate) mod quota;
@@ -116,10 +117,10 @@ pub(crate) fn compile(action: &Action, options: CompileOptions<'_>, check: &mut 
         Action::Parse(settings) => parse::Parse::new(settings, check).map(|parse| Arc::new(parse) as _),
         Action::Drop(selector) => Some(Arc::new(drop::DropMatching::new(selector, check))),
         Action::Redact(secrets, with) => Some(Arc::new(redact::Redaction::new(secrets, with, check))),
-        Action::Set(pairs) => Some(Arc::new(set::Set::new(pairs, check))),
+        Action::Set(pairs) => Some(Arc::new(labels::Labels(set::Set::new(pairs, check)))),
         Action::Delete(names) => Some(Arc::new(delete::Delete::new(names, check))),
-        Action::Rename(pairs) => Some(Arc::new(rename::Rename::new(pairs, check))),
-        Action::Relabel(rules) => Some(Arc::new(relabel::Relabel::new(rules, check))),
+        Action::Rename(pairs) => Some(Arc::new(labels::Labels(rename::Rename::new(pairs, check)))),
+        Action::Relabel(rules) => Some(Arc::new(labels::Labels(relabel::Relabel::new(rules, check)))),
         Action::Sample(share) => Some(Arc::new(sample::Sample::new(*share, check))),
         Action::Quota(settings) => Some(Arc::new(quota::Quota::new(settings, check))),
         Action::Metric(settings) => Some(Arc::new(metric::Metric::new(settings, check))),

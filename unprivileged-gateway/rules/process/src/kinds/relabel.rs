@@ -2,18 +2,11 @@
 //!
 //! An attribute has two names if a backend shows it under a short one: `pod` and `k8s_pod_name` are the same label.
 
-use super::{Effect, StageKind};
 use crate::check::StageValidator;
-use crate::forms::FrameFields;
 use crate::label_editor::{LabelEditor, LabelStage, names_of};
-use crate::lines::LineView;
 use crate::name::WrittenName;
-use crate::otlp::GroupPass;
-use crate::series::SeriesView;
-use crate::tally::RuleTally;
-use expression::{Arena, Draft, Fault, Name, Reads, Record};
+use expression::{Name, Reads};
 use metrics::relabel::{Action, Rule, Rules, Verdict};
-use model::edit::EditError;
 use model::signal::Signal;
 use std::collections::BTreeMap;
 
@@ -77,6 +70,19 @@ impl Relabel {
 }
 
 impl LabelStage for Relabel {
+    fn reads(&self) -> Reads {
+        let keys = self.sources.iter().flat_map(Name::keys);
+        Reads { resource_keys: keys.map(|key| Some(key.to_owned())).collect(), ..Reads::default() }
+    }
+
+    fn drops_by(&self) -> Option<&[Name]> {
+        Some(&self.sources)
+    }
+
+    fn rules_for_series(&self) -> Option<&Rules> {
+        Some(&self.rules)
+    }
+
     fn concerns(&self, key: &str) -> bool {
         let is_dropped = |(rule, action)| action == Action::LabelDrop && self.matches(rule, key, None);
         self.concerns_all
@@ -102,48 +108,5 @@ impl LabelStage for Relabel {
 
     fn edits_points_as_series(&self) -> bool {
         true
-    }
-}
-
-impl StageKind for Relabel {
-    fn as_label_stage(&self) -> Option<&dyn LabelStage> {
-        Some(self)
-    }
-
-    /// The rules must not drop a record by a label that its unknown pod might have supplied. In a strict draft, reading
-    /// such a label is an error.
-    fn is_drop_undecided(&self, frame: FrameFields<'_>, record: &dyn Record, tally: &mut RuleTally<'_>) -> bool {
-        let arena = Arena::default();
-        let draft = Draft::strict(record, &arena);
-
-        let is_undecided = frame.lacks_pod() && self.sources.iter().any(|name| name.get(&draft).is_err());
-        if is_undecided {
-            tally.undecided("relabel", &Fault::Unknown);
-        }
-        is_undecided
-    }
-
-    fn reads(&self) -> Reads {
-        let keys = self.sources.iter().flat_map(Name::keys);
-        Reads { resource_keys: keys.map(|key| Some(key.to_owned())).collect(), ..Reads::default() }
-    }
-
-    fn can_drop(&self) -> bool {
-        true
-    }
-
-    fn otlp(&self, pass: GroupPass<'_, '_>) -> Result<bool, EditError> {
-        pass.edit_labels(self)
-    }
-
-    fn line(&self, line: &mut LineView<'_, '_>) -> Effect {
-        line.edit_labels(self)
-    }
-
-    /// A series has one layer and no other names, so the rules apply to it as they are.
-    fn series(&self, series: &mut SeriesView<'_>) -> Effect {
-        let mut is_kept = true;
-        let change = series.series.edit_labels(|labels, _| is_kept = self.rules.apply(labels));
-        if is_kept { change } else { Effect::Dropped }
     }
 }

@@ -1,4 +1,4 @@
-//! Checks what rules do in doubt: with a mistake in a condition, without the pod, and before a later redaction.
+//! Checks what rules do in doubt: without the pod, and before a later redaction. A mistake is an error.
 
 use crate::{Logs, MAX, bodies, fields, logs, owned, pipeline, stage, stars};
 use logs::parse::Failure;
@@ -47,9 +47,14 @@ fn warnings(stage: Stage) -> Vec<String> {
     findings.into_iter().map(|it| format!("{}; {}", it.finding.why, it.finding.help)).collect()
 }
 
+fn errors(stage: Stage) -> Vec<String> {
+    let findings = process::findings(&[stage], CompileOptions::default()).into_iter();
+    findings.filter(|it| it.finding.severity == process::Severity::Error).map(|it| it.finding.help).collect()
+}
+
 #[test]
 #[ignore = "slow"]
-fn a_foreign_operator_is_reported_and_hides_the_secret_but_drops_nothing() {
+fn a_foreign_operator_is_an_error_that_shows_the_right_spelling() {
     let meta = &IntakeMetadata::default();
     for (condition, respelled) in [
         ("service=shop || service=cart", "service=shop OR service=cart"),
@@ -64,24 +69,22 @@ fn a_foreign_operator_is_reported_and_hides_the_secret_but_drops_nothing() {
         ("service<>mail", "service!=mail"),
         ("!service=mail", "-service=mail"),
     ] {
-        let found = warnings(redact(text(condition)));
+        let found = errors(redact(text(condition)));
         assert!(found.len() == 1 && found[0].contains(&format!("write `{respelled}`")), "{condition}: {found:?}");
         assert_eq!(warnings(redact(text(respelled))), Vec::<String>::new(), "{respelled}");
 
-        assert_eq!(otlp(&[redact(text(condition))], "shop", meta).0, "pw=***", "{condition}");
-        assert_eq!(otlp(&[redact(text(condition))], "mail", meta).0, "pw=1", "{condition}");
-        let negated = Selector::Not(Box::new(text(condition)));
-        assert_eq!(otlp(&[drop(negated)], "shop", meta).0, "pw=1", "{condition}");
+        assert_eq!(otlp(&[redact(text(respelled))], "shop", meta).0, "pw=***", "{respelled}");
+        assert_eq!(otlp(&[redact(text(respelled))], "mail", meta).0, "pw=1", "{respelled}");
     }
 }
 
 #[test]
-fn a_query_that_cannot_be_read_hides_everywhere_and_drops_nowhere() {
-    let meta = &IntakeMetadata::default();
-    for condition in [r#"{service="shop""#, r#"{service=~"("}"#, r#"{service="shop"} | line_format "a""#] {
-        assert_eq!(warnings(redact(text(condition))).len(), 1, "{condition}");
-        assert_eq!(otlp(&[redact(text(condition))], "mail", meta).0, "pw=***", "{condition}");
-        assert_eq!(otlp(&[drop(Selector::Not(Box::new(text(condition))))], "mail", meta).0, "pw=1", "{condition}");
+fn a_query_that_is_invalid_unsupported_or_ambiguous_is_an_error() {
+    let queries =
+        [r#"{service="shop""#, r#"{service=~"("}"#, r#"{app="a"} | json | __error__="""#, r#"{app="a"} | user="bob""#];
+    for condition in queries {
+        assert_eq!(errors(redact(text(condition))).len(), 1, "{condition}");
+        assert_eq!(errors(drop(Selector::Not(Box::new(text(condition))))).len(), 1, "{condition}");
     }
 }
 

@@ -4,11 +4,10 @@ use super::{fields, owned, pipeline, stage, stars};
 use fixtures::Prng;
 use logs::chunk::FileLabels;
 use logs::chunk::assemble::{HELD_BYTES_MAX, Times};
-use logs::chunk::join::{FileChunk, LineAssembler};
 use logs::file::LogFileInfo;
 use logs::parse::{Format, MultilineSettings, Parser, Settings};
 use logs::record::{Line, Record, stored};
-use model::envelope::{FileRef, FrameKind};
+use model::envelope::FileRef;
 use model::pattern::Budget;
 use process::lines::{FileRules, FileSource};
 use process::stream::RecordStream;
@@ -120,7 +119,6 @@ fn text_of(record: &Record<'_>) -> String {
 struct Taken {
     records: Vec<Record<'static>>,
     end: u64,
-    kinds: Vec<FrameKind>,
     counted: Vec<String>,
 }
 
@@ -140,21 +138,9 @@ impl Taken {
         let before = self.records.len();
         let count = batch.records as usize;
         self.end = batch.end;
-        let (kind, body) = batch.into_frame();
-        match kind {
-            FrameKind::LogRecords => self.records.extend(stored::records(&body).map(Record::into_owned)),
-            _ => self.records.extend(as_stored_without_rules(&body)),
-        }
-        self.kinds.push(kind);
+        self.records.extend(stored::records(&batch.into_body()).map(Record::into_owned));
         assert_eq!(self.records.len() - before, count);
     }
-}
-
-fn as_stored_without_rules(raw: &[u8]) -> Vec<Record<'static>> {
-    let chunk = FileChunk { seq: 0, received_at: 1, clock_id: 0, file: &file(true), enrichment: &[], raw };
-    let mut assembler = LineAssembler::new(1 << 20, 64 << 20);
-    let mut walk = assembler.begin(&chunk);
-    std::iter::from_fn(|| assembler.next(&chunk, &mut walk)).map(|line| line.record.into_owned()).collect()
 }
 
 /// Each case is a log in which a line that begins a record is marked with `>`.
@@ -455,7 +441,6 @@ proptest! {
         found.sort();
         prop_assert_eq!(found, expected);
         prop_assert_eq!(taken.end, log.len() as u64);
-        prop_assert!(is_parsed || !taken.kinds.contains(&FrameKind::LogRecords), "older versions must read these");
     }
 
     #[test]

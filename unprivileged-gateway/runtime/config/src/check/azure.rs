@@ -1,8 +1,8 @@
 //! Validates `azuread`, without contacting any server.
 
-use super::checker::Checker;
-use super::connection::{token_url, url};
-use crate::validate::join;
+use crate::checker::Checker;
+use crate::checker::connection::{token_url, url};
+use crate::yaml_tree::join;
 use crate::{AzureAd, AzureIdentity, WorkloadIdentity};
 
 pub(super) fn check(checker: &mut Checker<'_>, path: &str, azure: &AzureAd) {

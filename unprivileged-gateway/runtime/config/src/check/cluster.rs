@@ -1,6 +1,6 @@
 //! Validates the section `cluster`.
 
-use super::checker::Checker;
+use crate::checker::Checker;
 use crate::{Api, Config, Seed, SeedKind, Transport};
 use std::time::Duration;
 

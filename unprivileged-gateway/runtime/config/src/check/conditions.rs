@@ -1,7 +1,7 @@
 //! Holds what the checks of stages and of destinations share about conditions.
 
-use super::checker::Checker;
 use crate::Config;
+use crate::checker::Checker;
 use crate::conditions::OPERATORS;
 use model::file_roots::source_name;
 use process::{Finding, Hasher, Name, Selector, Severity};
@@ -34,26 +34,6 @@ pub(super) fn sources(config: &Config) -> Vec<String> {
         names.extend(logs.journal_sources().map(|source| source.stored_name()).filter(|name| name.contains('/')));
     }
     names
-}
-
-/// Warns about the names that match more records than they did before rules knew the names of backends.
-pub(super) fn check_widened(config: &Config, checker: &mut Checker<'_>, at: &str, subject: &str, names: &[Name]) {
-    let has_lines = config.logs.is_some() || config.receive.loki.is_some() || !config.receive.syslog.is_empty();
-    let is_widened = |name: &&Name| {
-        config.receive.otlp.is_some() && name.is_of_backend() || has_lines && name.is_derived_for_lines()
-    };
-
-    for name in names.iter().filter(is_widened).map(Name::text).collect::<BTreeSet<_>>() {
-        let message = format!(
-            "{subject}: `{name}` also finds what Loki, Prometheus or the web UI show under this name, so it may match \
-             more records than in earlier versions"
-        );
-        let help = format!(
-            "write `attribute.{name}` for only the label or attribute with exactly this name; if all are meant, write \
-             a short name or the name in OTLP, or add a condition on `source`"
-        );
-        checker.warning(at, message, help);
-    }
 }
 
 /// Warns about the names of a resource that are read after the stage `line` has moved them into the line. A condition

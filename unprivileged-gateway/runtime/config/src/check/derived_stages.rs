@@ -1,7 +1,7 @@
 //! Validates the stages `metric` and `sum`.
 
-use super::checker::Checker;
 use super::span_metrics::{BUCKETS_MAX, INTERVAL_MAX, SERIES_MAX, in_range, names, require_destination};
+use crate::checker::Checker;
 use crate::derived_stages::{MetricType, max_series};
 use crate::{Config, Stage, StageMetric, StageSum};
 use metrics::derived::{INSTANCE, OVERFLOW};

@@ -1,9 +1,8 @@
-//! Validates `receive.edge` and `send.edge`.
+//! Validates `receive.edge`.
 
-use super::checker::Checker;
-use super::names::is_label;
-use crate::validate::join;
-use crate::{ClientTls, Config, EdgeDestination, EdgeTransport};
+use crate::Config;
+use crate::checker::Checker;
+use crate::checker::names::is_label;
 use std::time::Duration;
 
 /// A connection must last much longer than its handshake, yet end soon enough for a revocation to take effect.
@@ -38,61 +37,5 @@ pub(super) fn receive(config: &Config, checker: &mut Checker<'_>) {
     if edge.max_connections == 0 {
         let message = "`receive.edge.max_connections` is 0, so no edge could connect".to_owned();
         checker.error("receive.edge.max_connections", message, "set it to 1 or more, or remove `receive.edge`");
-    }
-}
-
-/// Checks the keys that are specific to an entry of `send.edge`.
-pub(super) fn send(checker: &mut Checker<'_>, path: &str, edge: &EdgeDestination) {
-    endpoint(checker, &join(path, "endpoint"), &edge.endpoint, "UDP");
-    if let Some(address) = &edge.tcp_endpoint {
-        endpoint(checker, &join(path, "tcp_endpoint"), address, "TCP");
-    }
-    for key in ["tcp_endpoint", "proxy"].into_iter().filter(|_| edge.transport == EdgeTransport::Udp) {
-        let at = join(path, key);
-        if checker.is_written(&at) {
-            checker.warning(&at, format!("`{at}` has no effect with `transport: udp`"), "remove one of the two keys");
-        }
-    }
-
-    if let Some(tls) = &edge.tls {
-        own_certificate(checker, path, tls);
-        if edge.join_token_file.is_some() {
-            let message = format!("`{path}` has both `tls` and `join_token_file`");
-            checker.error(&join(path, "join_token_file"), message, "remove `tls` in order to join with the token");
-        }
-    }
-
-    let at = join(path, "signals");
-    if edge.signals.is_empty() {
-        checker.error(
-            &at,
-            format!("`{at}` is empty"),
-            "list at least one signal, or remove the key to send all of them",
-        );
-    }
-    for (index, signal) in edge.signals.iter().enumerate() {
-        if edge.signals[..index].contains(signal) {
-            checker.error(&format!("{at}.{index}"), format!("`{at}` lists {signal} twice"), "remove the duplicate");
-        }
-    }
-}
-
-fn endpoint(checker: &mut Checker<'_>, at: &str, address: &str, protocol: &str) {
-    let parts = address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.:[]".contains(c);
-    if !matches!(parts, Some((host, 1..)) if !host.is_empty() && host.chars().all(is_allowed)) {
-        let help = format!("use only the host name and the {protocol} port, such as core:4319");
-        checker.error(at, format!("`{at}` is not of the form HOST:PORT"), help);
-    }
-}
-
-fn own_certificate(checker: &mut Checker<'_>, path: &str, tls: &ClientTls) {
-    if tls.cert_file.is_none() && tls.key_file.is_none() {
-        let message = format!("`{path}.tls` has no client certificate, which the other gateway requires");
-        checker.error(&join(path, "tls"), message, "add `cert_file: PATH, key_file: PATH`");
-    }
-    if tls.insecure || tls.max_version.is_some_and(|max| max < crate::TlsVersion::Tls13) {
-        let message = format!("`{path}.tls` is invalid, because gateways always verify each other and use TLS 1.3");
-        checker.error(&join(path, "tls"), message, "remove `insecure` and `max_version`");
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! Limitation: `'*'` may match any value, so it counts only for a field that is named like one of its detectors.
 
-use super::checker::Checker;
 use crate::Config;
+use crate::checker::Checker;
 use process::route::Route;
 use process::{Action, NamePattern, Secret};
 

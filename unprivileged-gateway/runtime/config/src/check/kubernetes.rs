@@ -1,10 +1,10 @@
 //! Validates the access to the Kubernetes API, and the sections of `scrape` that need it.
 
-use super::checker::Checker;
-use super::names::namespaces;
 use super::scrape::rules;
 use super::scrape::{INTERVAL_MAX, INTERVAL_MIN};
-use crate::validate::join;
+use crate::checker::Checker;
+use crate::checker::names::namespaces;
+use crate::yaml_tree::join;
 use crate::{Config, LabelSelector};
 use model::names::Names;
 use std::time::Duration;

@@ -1,10 +1,10 @@
 //! Validates local sources: sockets, names and intervals, and that each source has a destination.
 
-use super::checker::Checker;
-use super::names::{is_label, is_name};
 use super::scrape::{self, INTERVAL_MAX, INTERVAL_MIN};
 use super::{node_logs, parse, profiles};
-use crate::validate::join;
+use crate::checker::Checker;
+use crate::checker::names::{is_label, is_name};
+use crate::yaml_tree::join;
 use crate::{Config, ContainerRules, Logs, Scrape};
 use model::signal::Signal;
 use std::collections::BTreeSet;
@@ -176,8 +176,8 @@ pub(super) fn require_destination(config: &Config, checker: &mut Checker<'_>, pa
         Signal::Metrics => format!("`{path}` produces series, but no destination accepts them"),
         _ => format!("`{path}` produces {signal}, but no destination accepts them"),
     };
-    if let Some((name, _)) = config.send.otlp.iter().find(|(_, to)| to.signals.contains(&signal)) {
-        let help = format!("set `series: true` below `send.otlp.{name}` to send them as OTLP metrics");
+    if let Some((name, to)) = config.send.all().find(|(_, to)| to.signals().contains(&signal) && !to.takes_series()) {
+        let help = format!("set `series: true` below `send.{}.{name}` to send them as OTLP metrics", to.kind());
         return checker.warning(path, message, help);
     }
     let help = match signal {

@@ -1,6 +1,6 @@
 //! Validates the labels of `receive.loki`, and that its records have a destination.
 
-use super::checker::Checker;
+use crate::checker::Checker;
 use crate::{Config, LokiReceiver};
 use model::signal::Signal;
 

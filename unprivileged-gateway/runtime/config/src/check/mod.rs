@@ -5,10 +5,8 @@
 //! so the modules of settings do not depend on any rule.
 
 mod azure;
-mod checker;
 mod cluster;
 mod conditions;
-mod connection;
 mod derived_stages;
 mod edge;
 mod hidden_routes;
@@ -16,7 +14,6 @@ mod kubernetes;
 mod label_stages;
 mod local_sources;
 mod loki_receiver;
-mod names;
 mod node_logs;
 mod parse;
 mod pod_metadata;
@@ -35,12 +32,12 @@ mod translation;
 pub use conditions::{Reading, readings};
 pub use scrape::{INTERVAL_MAX as SCRAPE_INTERVAL_MAX, INTERVAL_MIN as SCRAPE_INTERVAL_MIN};
 
+use crate::checker::Checker;
 use crate::finding::Finding;
 use crate::source::Sources;
-use crate::validate::join;
+use crate::yaml_tree::join;
 use crate::yaml_tree::{Node, Value};
 use crate::{Access, Auth, Config, Listener, REQUEST_BYTES_DEFAULT, Receiver};
-use checker::Checker;
 use http::{HeaderName, Uri};
 use model::quantity::print_size;
 use std::collections::BTreeSet;
@@ -102,13 +99,13 @@ pub(super) fn check(mut config: Config, tree: &Node, tainted: &BTreeSet<String>,
     tail_sampling::check(&config, &mut checker);
     send::at_most(&config, &mut checker);
     if let Some(fleet) = &config.fleet {
-        connection::url(&mut checker, "fleet.url", &fleet.url);
+        crate::checker::connection::url(&mut checker, "fleet.url", &fleet.url);
         if fleet.key_file.is_some() && fleet.bearer_file.is_some() {
             let message = "`fleet` has both `key_file` and `bearer_file`".to_owned();
             checker.error("fleet.bearer_file", message, "remove `bearer_file`, because the key replaces the token");
         }
         if let Some(tls) = &fleet.tls {
-            connection::check_tls(&mut checker, "fleet.tls", tls);
+            crate::checker::connection::check_tls(&mut checker, "fleet.tls", tls);
         }
     }
     forwarding_loops(&config, &mut checker);
@@ -311,7 +308,7 @@ fn forwarding_loops(config: &Config, checker: &mut Checker<'_>) {
     let listeners = config.receivers().into_iter().flat_map(|receiver| receiver.addresses);
     let listeners: Vec<SocketAddr> = listeners.map(|(_, address)| address).filter(|it| it.port() != 0).collect();
     for (name, to) in config.send.all() {
-        let Some((key, url)) = to.address_that_may_loop() else { continue };
+        let Some((key, url)) = to.facts().address_that_may_loop else { continue };
         let path = format!("send.{}.{name}", to.kind());
         let Some((host, port)) = host_and_port(url) else { continue };
         let address: Option<IpAddr> =

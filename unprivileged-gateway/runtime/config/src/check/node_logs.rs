@@ -1,7 +1,7 @@
 //! Validates the sources of logs that have labels of their own: journals, containers and Kubernetes events.
 
-use super::checker::Checker;
-use super::names::{is_name, namespaces};
+use crate::checker::Checker;
+use crate::checker::names::{is_name, namespaces};
 use crate::{Config, Docker, Events, JournalSource, LabelKeys, is_namespace};
 use logs::loki::JOURNAL_LABELS;
 use model::envelope::NAMED_LABELS_MAX;

@@ -1,6 +1,6 @@
 //! Validates the settings of `parse`, in sources of logs and in stages.
 
-use super::checker::Checker;
+use crate::checker::Checker;
 use crate::{Config, Logs, Parse};
 use logs::parse::Parser;
 use model::pattern::Budget;

@@ -1,6 +1,6 @@
 //! Validates `kubernetes.metadata` and `kubernetes.attributes`.
 
-use super::checker::Checker;
+use crate::checker::Checker;
 use crate::{Config, Kubernetes, PodMetadata};
 use model::metric_names::label;
 use model::pod_metadata::{APP_ATTRIBUTE, BUILT_IN, MetadataSource, RULES_MAX, is_key, known_attributes};

@@ -2,14 +2,14 @@
 //!
 //! An attribute may have any name, so only near misses of `line` and `level` get a warning.
 
-use super::checker::Checker;
 use super::conditions;
 use super::parse::check_in_stage;
+use crate::checker::Checker;
 use crate::process::{AboveQuota, KEY_FILE, WITH};
 use crate::suggest::nearest;
 use crate::{Config, Records, Stage};
 use model::signal::Signal;
-use process::{CompileOptions, Hasher, Name, Selector, StageFinding};
+use process::{CompileOptions, Hasher, Selector, StageFinding};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -94,7 +94,6 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
         if stage.signal.signal() == Signal::Logs && earlier.any(|other| other.line.is_some()) {
             check_after_line(config, path, stage, checker);
         } else {
-            check_widened(config, path, stage, checker);
             super::label_stages::check(config, path, stage, checker);
         }
     }
@@ -160,8 +159,9 @@ fn check_line(config: &Config, at: usize, checker: &mut Checker<'_>) {
         return;
     }
 
-    for (to, _) in config.send.loki.iter().filter(|(_, to)| to.attribute_labels.is_some()) {
-        let key = format!("send.loki.{to}.attribute_labels");
+    let has_labels = |to: crate::DestinationRef<'_>| to.facts().loki.is_some_and(|it| it.attribute_labels.is_some());
+    for (destination, to) in config.send.all().filter(|(_, to)| has_labels(*to)) {
+        let key = format!("send.{}.{destination}.attribute_labels", to.kind());
         let message = format!("`{key}` has no effect, because stage `{name}` has converted the OTLP records");
         checker.warning(&key, message, "set the hint `loki.resource.labels` in an earlier stage instead");
     }
@@ -176,27 +176,6 @@ fn check_after_line(config: &Config, path: &str, stage: &process::Stage, checker
     let conditions = stage.conditions().into_iter();
     let names = conditions.flat_map(|(_, selector, context)| process::names_of(selector, Signal::Logs, context));
     conditions::check_in_entries(config, checker, path, &format!("stage `{}`", stage.name), &Vec::from_iter(names));
-}
-
-/// A stage that selects by `source` gets no warning, because its author has thought about the senders.
-fn check_widened(config: &Config, path: &str, stage: &process::Stage, checker: &mut Checker<'_>) {
-    let names = |(key, selector, context): (String, &Selector, _)| {
-        (key, process::names_of(selector, stage.signal.signal(), context))
-    };
-    let names: Vec<(String, Vec<Name>)> = stage.conditions().into_iter().map(names).collect();
-    let has_source = stage.conditions().iter().any(|(_, selector, _)| conditions::selects_source(selector));
-
-    if matches!(stage.action, process::Action::Drop(_)) && !has_source {
-        for (key, names) in &names {
-            conditions::check_widened(
-                config,
-                checker,
-                &format!("{path}.{key}"),
-                &format!("stage `{}`", stage.name),
-                names,
-            );
-        }
-    }
 }
 
 /// Warns about keys that do nothing in this stage.

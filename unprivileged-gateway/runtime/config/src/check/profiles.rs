@@ -1,8 +1,8 @@
 //! Validates the section `profiles`.
 
-use super::checker::Checker;
-use super::names::is_label;
 use super::scrape;
+use crate::checker::Checker;
+use crate::checker::names::is_label;
 use crate::{Config, ProfileRequests, Pull};
 use std::time::Duration;
 

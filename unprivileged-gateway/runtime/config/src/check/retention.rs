@@ -22,7 +22,7 @@ fn needed(config: &Config, signal: Signal) -> Duration {
         if to.routing().can_release(signal) {
             needed = needed.max(HELD_BACK);
         }
-        if let Some(sampling) = to.tail_sampling().filter(|_| signal == Signal::Traces) {
+        if let Some(sampling) = to.facts().tail_sampling.filter(|_| signal == Signal::Traces) {
             needed = needed.max(sampling.late_window);
         }
     }

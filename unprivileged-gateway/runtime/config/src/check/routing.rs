@@ -1,8 +1,8 @@
 //! Validates the keys `where`, `release_ignores`, `hold_back`, `repeats` and `tenant` of destinations.
 
-use super::checker::Checker;
 use super::conditions;
-use crate::{Auth, Config, DestinationKind, DestinationRef, Receiver, Tenant, TenantChoice};
+use crate::checker::Checker;
+use crate::{Auth, Config, DestinationRef, Receiver, Tenant, TenantChoice};
 use model::signal::Signal;
 use model::tenant;
 use process::route::{self, Route, RouteSettings, SENDER_TENANT};
@@ -45,10 +45,10 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
         check_release(config, checker, &path, to);
         check_hold_back(config, checker, &path, to);
         check_repeats(config, checker, &path, to);
-        is_sender_tenant_used |= to.kind() == DestinationKind::Edge;
+        is_sender_tenant_used |= to.is_gateway();
         let Some(settings) = to.routing().route() else { continue };
         check_conditions(config, checker, &path, to, &settings);
-        check_widened(config, checker, &path, to, &settings);
+        check_after_line(config, checker, &path, to, &settings);
         for (key, field) in fields(&settings) {
             let at = format!("{path}.{key}");
             if !to.signals().iter().any(|signal| route::has_field(*signal, field)) {
@@ -66,28 +66,21 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
     }
 }
 
-fn check_widened(
+fn check_after_line(
     config: &Config,
     checker: &mut Checker<'_>,
     path: &str,
     to: DestinationRef<'_>,
     settings: &RouteSettings,
 ) {
-    let mut names = Vec::new();
-    for signal in to.signals().iter().copied() {
-        let held_back = settings.held_back.iter().filter(|rule| rule.signal == signal).map(|rule| &rule.selector);
-        names.extend(
-            selectors(settings).chain(held_back).flat_map(|selector| process::names_of(selector, signal, None)),
-        );
-        names.extend(settings.tenant_fields.iter().filter_map(|name| Name::new(name, signal)));
+    if !to.signals().contains(&Signal::Logs) {
+        return;
     }
-
-    if to.signals().contains(&Signal::Logs) {
-        conditions::check_in_entries(config, checker, path, &format!("`{path}`"), &names);
-    }
-    if names.iter().all(|name| name.text() != "source") {
-        conditions::check_widened(config, checker, path, &format!("`{path}`"), &names);
-    }
+    let held_back = settings.held_back.iter().filter(|rule| rule.signal == Signal::Logs).map(|rule| &rule.selector);
+    let selectors = selectors(settings).chain(held_back);
+    let mut names = Vec::from_iter(selectors.flat_map(|selector| process::names_of(selector, Signal::Logs, None)));
+    names.extend(settings.tenant_fields.iter().filter_map(|name| Name::new(name, Signal::Logs)));
+    conditions::check_in_entries(config, checker, path, &format!("`{path}`"), &names);
 }
 
 fn selectors(settings: &RouteSettings) -> impl Iterator<Item = &Selector> {
@@ -198,7 +191,7 @@ fn check_repeats(config: &Config, checker: &mut Checker<'_>, path: &str, to: Des
 }
 
 fn check_tenant(checker: &mut Checker<'_>, path: &str, to: DestinationRef<'_>) {
-    let (Some(setting), at) = (to.tenant_setting(), format!("{path}.tenant")) else { return };
+    let (Some(setting), at) = (to.facts().tenant, format!("{path}.tenant")) else { return };
     let mut check_name = |at: &str, name: &str| {
         if !tenant::is_valid(name) {
             checker.error(at, format!("`{at}` is not a valid tenant ID"), format!("use {}", tenant::SYNTAX));

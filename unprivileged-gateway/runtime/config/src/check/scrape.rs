@@ -1,10 +1,10 @@
 //! Validates scrape jobs: addresses, relabelling rules, intervals and credentials.
 
-use super::checker::Checker;
-use super::connection::{check_route, check_tls, oauth2};
-use super::names::{is_name, label_names, namespaces};
+use crate::checker::Checker;
+use crate::checker::connection::{check_route, check_tls, oauth2};
+use crate::checker::names::{is_name, label_names, namespaces};
 use crate::connection::split_dns_target;
-use crate::validate::join;
+use crate::yaml_tree::join;
 use crate::{HttpSdJob, Relabel, Role, RoleObjects, Scheme, Scrape, ScrapeSettings, TargetAccess};
 use metrics::relabel::Rules;
 use model::names::Names;

@@ -1,19 +1,15 @@
-//! Validates destinations: addresses, credentials, headers and names.
+//! Validates what all destinations share: names, credentials, headers and the limits of the backlog.
 
-use super::checker::Checker;
-use super::connection::{check_route, check_tls, oauth2, url};
-use super::names::{NAME_CHARS_MAX, is_label, is_name, label_names};
-use super::{azure, edge};
+use super::azure;
+use crate::checker::Checker;
+use crate::checker::connection::{check_route, check_tls, oauth2};
+use crate::checker::names::{NAME_CHARS_MAX, is_name};
 use crate::mask::{safe_key, secret_like};
-use crate::validate::join;
-use crate::{
-    Common, Config, Credential, DestinationKind, DestinationRef, DestinationTls, Destinations, Loki, Offer,
-    OtlpDestination, Protocol, ProxyChoice, Pyroscope, RemoteWrite, SecretSource,
-};
+use crate::yaml_tree::join;
+use crate::{Common, Config, Credential, DestinationRef, DestinationTls, Destinations, ProxyChoice, SecretSource};
 use http::{HeaderName, HeaderValue};
-use metrics::relabel::{Rule, Rules};
-use model::quantity::print_size;
-use model::signal::Signal;
+use model::destination::DestinationClass;
+use model::quantity::{print_duration, print_size};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -25,12 +21,8 @@ const MAX_AGE_MIN: Duration = Duration::from_secs(2);
 /// The minimum `at_most`. A lower value would drop records that are about to be sent.
 const AT_MOST_MIN: u64 = 4 << 20;
 const RATE_MIN: u64 = 1 << 10;
-const LABEL_VALUE_MIN: u64 = 64;
 const FRESH_FIRST_MIN: Duration = Duration::from_secs(10);
-const LOKI_WINDOW: Duration = Duration::from_secs(3_600);
-/// The range of the `expire_after` of offered series.
-const EXPIRE_MIN: Duration = Duration::from_secs(1);
-const EXPIRE_MAX: Duration = Duration::from_secs(366 * 86_400);
+const FRESH_FIRST_MAX: Duration = Duration::from_secs(366 * 86_400);
 /// Headers that the gateway sets itself.
 const OWN_HEADERS: [&str; 8] =
     ["connection", "content-encoding", "content-length", "content-type", "host", "te", "transfer-encoding", "upgrade"];
@@ -40,18 +32,10 @@ pub(super) fn send(send: &Destinations, checker: &mut Checker<'_>) {
         let path = format!("send.{}.{name}", to.kind());
         check_name(checker, &path, name, to, send);
         // A listener has none of the keys of a connection.
-        if to.kind() != DestinationKind::Prometheus {
+        if to.class() != DestinationClass::Listener {
             common(checker, &path, to.common());
         }
-
-        match to {
-            DestinationRef::Loki(to) => loki_rules(checker, &path, to),
-            DestinationRef::Otlp(to) => otlp_rules(checker, &path, to),
-            DestinationRef::Pyroscope(to) => pyroscope_rules(checker, &path, to),
-            DestinationRef::RemoteWrite(to) => remote_write_rules(checker, &path, to),
-            DestinationRef::Prometheus(to) => offer_rules(checker, &path, to),
-            DestinationRef::Edge(to) => edge::send(checker, &path, to),
-        }
+        to.check(checker, &path);
     }
     renames(checker, send);
 }
@@ -61,16 +45,17 @@ pub(super) fn at_most(config: &Config, checker: &mut Checker<'_>) {
     for (name, to) in config.send.all() {
         let kind = to.kind();
         let common = to.common();
-        if common.max_age.is_some_and(|age| age < MAX_AGE_MIN) {
+        let age_min = MAX_AGE_MIN + to.facts().holds_records_for;
+        if common.max_age.is_some_and(|age| age < age_min) {
             let at = format!("send.{kind}.{name}.max_age");
             let message = format!("`{at}` is so short that records would be dropped before they are first sent");
-            checker.error(&at, message, "set it to at least `2s`, or remove the key");
+            checker.error(&at, message, format!("set it to at least `{}`, or remove the key", print_duration(age_min)));
         }
         if let Some(rate) = common.max_rate {
             checker.at_least(&format!("send.{kind}.{name}.max_rate"), rate, RATE_MIN);
         }
         if let Some(window) = common.fresh_first {
-            fresh_first(checker, &format!("send.{kind}.{name}.fresh_first"), to, window);
+            checker.within(&format!("send.{kind}.{name}.fresh_first"), window, FRESH_FIRST_MIN, FRESH_FIRST_MAX);
         }
 
         let Some(at_most) = common.at_most else { continue };
@@ -85,19 +70,6 @@ pub(super) fn at_most(config: &Config, checker: &mut Checker<'_>) {
             );
             checker.warning(&at, message, "set it to less than `storage.max`, or remove the key");
         }
-    }
-}
-
-fn fresh_first(checker: &mut Checker<'_>, at: &str, to: DestinationRef<'_>, window: Duration) {
-    checker.within(at, window, FRESH_FIRST_MIN, EXPIRE_MAX);
-    if matches!(to, DestinationRef::Edge(edge) if edge.signals == [Signal::Metrics]) {
-        let message = format!("`{at}` has no effect, because another gateway always gets metrics in order");
-        checker.warning(at, message, "remove the key");
-    }
-    if matches!(to, DestinationRef::Loki(_)) && window > LOKI_WINDOW {
-        let message =
-            format!("`{at}` is more than an hour, after which Loki by default rejects a stream's older lines");
-        checker.warning(at, message, "set it to less than half of Loki's `max_chunk_age`");
     }
 }
 
@@ -184,186 +156,4 @@ fn header(checker: &mut Checker<'_>, path: &str, name: &str, value: &SecretSourc
             checker.inline_secret(&at, &format!("{name}: {{ file: PATH }}"));
         }
     }
-}
-
-fn loki_rules(checker: &mut Checker<'_>, path: &str, loki: &Loki) {
-    if let Some(uri) = url(checker, &join(path, "url"), &loki.url) {
-        tls_agrees(checker, path, "url", uri.scheme_str() == Some("https"), &loki.common);
-        if matches!(uri.path(), "" | "/") {
-            let message = format!("`{path}.url` has no path");
-            checker.warning(&join(path, "url"), message, "Loki's push path is /loki/api/v1/push");
-        }
-    }
-    external_labels(checker, path, loki.external_labels.keys());
-    for label in loki.attribute_labels.iter().flat_map(|all| all.keys()).filter(|it| !super::names::is_label(it)) {
-        let help = "write `LABEL: ATTRIBUTE`, as in `service_name: service.name`";
-        checker.error(
-            &format!("{path}.attribute_labels.{label}"),
-            format!("`{label}` is not a valid label name"),
-            help,
-        );
-    }
-
-    let limits = &loki.limits;
-    let sizes = [("line", limits.line), ("label_name", limits.label_name), ("label_value", limits.label_value)];
-    for (key, value) in &sizes {
-        checker.at_least(&format!("{path}.limits.{key}"), *value, 1);
-    }
-    if limits.label_names == 0 {
-        checker.error(
-            &format!("{path}.limits.label_names"),
-            "the label limit is 0, but a stream needs at least one label".to_owned(),
-            "set it to 1 or more",
-        );
-    }
-}
-
-fn pyroscope_rules(checker: &mut Checker<'_>, path: &str, to: &Pyroscope) {
-    if let Some(uri) = url(checker, &join(path, "url"), &to.url) {
-        tls_agrees(checker, path, "url", uri.scheme_str() == Some("https"), &to.common);
-        if uri.path().ends_with("/Push") || uri.path().ends_with("/ingest") {
-            let message = format!("`{path}.url` includes the push path, which is appended automatically");
-            checker.warning(&join(path, "url"), message, "use the base URL, such as http://HOST:4040");
-        }
-    }
-    external_labels(checker, path, to.external_labels.keys());
-    let limits = &to.limits;
-    checker.at_least(&format!("{path}.limits.request"), limits.request, 1 << 10);
-    checker.at_least(&format!("{path}.limits.profile"), limits.profile, 1 << 10);
-    let sizes = [("label_name", limits.label_name), ("label_value", limits.label_value)];
-    for (key, value) in &sizes {
-        checker.at_least(&format!("{path}.limits.{key}"), *value, 1);
-    }
-    if limits.label_names == 0 {
-        let message = "the label limit is 0, but a profile needs at least one label".to_owned();
-        checker.error(&format!("{path}.limits.label_names"), message, "set it to 1 or more");
-    }
-}
-
-fn remote_write_rules(checker: &mut Checker<'_>, path: &str, to: &RemoteWrite) {
-    if let Some(uri) = url(checker, &join(path, "url"), &to.url) {
-        tls_agrees(checker, path, "url", uri.scheme_str() == Some("https"), &to.common);
-        if matches!(uri.path(), "" | "/") {
-            let message = format!("`{path}.url` has no path");
-            checker.warning(
-                &join(path, "url"),
-                message,
-                "the path is /api/v1/write for Prometheus, and /api/v1/push for Mimir",
-            );
-        }
-    }
-    if !matches!(to.protocol, 1 | 2) {
-        let message = format!("`{path}.protocol` is {}, which is not a version of remote write", to.protocol);
-        checker.error(&join(path, "protocol"), message, "use 1, or 2 if the receiver supports it");
-    }
-    series_rules(checker, path, to);
-    if let Some(bytes) = to.limits.label_value {
-        checker.at_least(&join(path, "limits.label_value"), bytes, LABEL_VALUE_MIN);
-    }
-    for (key, value) in [("samples", to.limits.samples), ("requests", to.limits.requests)] {
-        if value == 0 {
-            let at = format!("{path}.limits.{key}");
-            checker.error(&at, format!("`{at}` is 0, so nothing could be sent"), "set it to 1 or more");
-        }
-    }
-}
-
-fn series_rules(checker: &mut Checker<'_>, path: &str, to: &RemoteWrite) {
-    let allows_utf8 = to.names.is_some();
-    // Receivers give a meaning to some reserved names, such as Mimir's `__replica__`.
-    let is_reserved = |name: &str| name != "__name__" && name.starts_with("__") && is_label(&format!("a{name}"));
-    let names = to.external_labels.keys().filter(|name| !is_reserved(name));
-    label_names(checker, &join(path, "external_labels"), names, allows_utf8);
-    let rules: Vec<Rule> = to.write_relabel.iter().map(crate::Relabel::rule).collect();
-    if let Err(bad) = Rules::with_utf8(&rules, allows_utf8) {
-        let at = format!("{path}.write_relabel.{}", bad.at);
-        checker.error(
-            &at,
-            format!("`{at}` is invalid: {}", bad.why),
-            "rules have the same syntax as Prometheus' write_relabel_configs",
-        );
-    }
-}
-
-fn offer_rules(checker: &mut Checker<'_>, path: &str, Offer { settings, writer }: &Offer) {
-    series_rules(checker, path, writer);
-    checker.within(&join(path, "expire_after"), settings.expire_after, EXPIRE_MIN, EXPIRE_MAX);
-    if settings.max_series == 0 {
-        let at = join(path, "max_series");
-        checker.error(&at, format!("`{at}` is 0, so nothing could be shown"), "set it to 1 or more");
-    }
-    if settings.prefix.as_ref().is_some_and(|prefix| !is_label(prefix)) {
-        let at = join(path, "prefix");
-        let help = "use letters, digits and `_`, and do not start with a digit";
-        checker.error(&at, format!("`{at}` cannot be a part of a metric's name"), help);
-    }
-}
-
-fn external_labels<'a>(checker: &mut Checker<'_>, path: &str, names: impl Iterator<Item = &'a String>) {
-    for name in names.filter(|name| !is_label(name)) {
-        let message = format!("`{name}` is not a valid label name");
-        let help = "use letters, digits and `_`, and do not start with a digit or `__`";
-        checker.error(&format!("{path}.external_labels.{name}"), message, help);
-    }
-}
-
-fn otlp_rules(checker: &mut Checker<'_>, path: &str, otlp: &OtlpDestination) {
-    endpoint(checker, path, otlp);
-    if let Some(end) = crate::destination::signal_path_in(&otlp.endpoint).filter(|_| otlp.protocol == Protocol::Http) {
-        let at = join(path, "endpoint");
-        let message = format!("`{at}` ends in `{end}`, but the path of each signal is appended automatically");
-        checker.warning(&at, message, format!("remove `{end}`"));
-    }
-    checker.at_least(&join(path, "limits.request"), otlp.limits.request, 1 << 10);
-    let at = join(path, "signals");
-    if otlp.signals.is_empty() {
-        checker.error(
-            &at,
-            format!("`{at}` is empty"),
-            "list at least one signal, or remove the key to send logs, traces and metrics",
-        );
-    }
-    let mut seen = BTreeSet::new();
-    for (index, signal) in otlp.signals.iter().enumerate() {
-        if !seen.insert(signal) {
-            checker.error(&format!("{at}.{index}"), format!("`{at}` lists {signal} twice"), "remove the duplicate");
-        }
-    }
-}
-
-fn endpoint(checker: &mut Checker<'_>, path: &str, otlp: &OtlpDestination) {
-    let at = join(path, "endpoint");
-    if otlp.endpoint.contains("://") {
-        let Some(uri) = url(checker, &at, &otlp.endpoint) else { return };
-        tls_agrees(checker, path, "endpoint", uri.scheme_str() == Some("https"), &otlp.common);
-        if otlp.protocol == Protocol::Grpc && !matches!(uri.path(), "" | "/") {
-            let message = format!("`{at}` has a path, which OTLP over gRPC does not support");
-            checker.error(&at, message, "remove the path, or set `protocol: http`");
-        }
-        return;
-    }
-    let Some(uri) = url(checker, &at, &format!("http://{}", otlp.endpoint)) else { return };
-    if !matches!(uri.path(), "" | "/") {
-        let message = format!("`{at}` has a path but no scheme");
-        checker.error(&at, message, "use a full URL that starts with http:// or https://");
-    } else if uri.port_u16().is_none() {
-        checker.error(&at, format!("`{at}` has no port"), "use HOST:4317 for gRPC, or HOST:4318 for HTTP");
-    }
-    if otlp.common.tls.is_none() {
-        let message = format!("`{at}` has no scheme, and `{path}` does not specify whether to use TLS");
-        let help = "add `tls: {}` to use TLS with the system's CAs, or `tls: off` to send unencrypted";
-        checker.error(&at, message, help);
-    }
-}
-
-/// The scheme determines whether TLS is used, so a `tls` key that contradicts it is an error.
-fn tls_agrees(checker: &mut Checker<'_>, path: &str, key: &str, https: bool, common: &Common) {
-    let message = match (https, &common.tls) {
-        (true, Some(DestinationTls::Off)) => format!("`{path}.{key}` is https, but `{path}.tls` is off"),
-        (false, Some(DestinationTls::On(_))) if !common.route.has_tls_proxy() => {
-            format!("`{path}.{key}` is http, but `{path}.tls` has TLS settings")
-        }
-        _ => return,
-    };
-    checker.error(&join(path, "tls"), message, "change the scheme, or remove `tls`");
 }

@@ -1,8 +1,8 @@
 //! Validates the keys `labels`, `field_labels` and `relabel`, which several sources of logs share.
 
-use super::checker::Checker;
-use super::names::is_label;
 use crate::LabelKeys;
+use crate::checker::Checker;
+use crate::checker::names::is_label;
 
 impl LabelKeys<'_> {
     pub(super) fn check(self, section: &str, checker: &mut Checker<'_>) {

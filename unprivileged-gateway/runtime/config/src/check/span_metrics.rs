@@ -1,6 +1,6 @@
 //! Validates the sections `span_metrics` and `service_graph`.
 
-use super::checker::Checker;
+use crate::checker::Checker;
 use crate::span_metrics::HistogramKind;
 use crate::{Config, DerivedSeries, SpanMetrics};
 use metrics::spans::{DEFAULT_DIMENSIONS, INSTANCE, NAMES_MAX};

@@ -1,7 +1,7 @@
 //! Validates the listeners of `receive.syslog`.
 
-use super::checker::Checker;
-use super::names::is_name;
+use crate::checker::Checker;
+use crate::checker::names::is_name;
 use crate::{Config, SyslogAuth, SyslogReceiver, nearest};
 use model::quantity::print_size;
 use model::signal::Signal;

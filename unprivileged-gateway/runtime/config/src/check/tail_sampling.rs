@@ -1,7 +1,7 @@
 //! Validates the keys `tail_sampling` and `follow_traces` of destinations.
 
-use super::checker::Checker;
 use super::conditions;
+use crate::checker::Checker;
 use crate::{Config, DestinationRef, TailSampling};
 use model::signal::Signal;
 
@@ -14,7 +14,7 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
 }
 
 fn check_sampling(config: &Config, checker: &mut Checker<'_>, path: &str, to: DestinationRef<'_>) {
-    let Some(settings) = to.tail_sampling() else { return };
+    let Some(settings) = to.facts().tail_sampling else { return };
     for finding in settings.compile().1 {
         conditions::report(config, checker, path, &format!("`{path}.{}`", finding.key), finding);
     }
@@ -60,7 +60,7 @@ fn check_inverted(settings: &TailSampling, checker: &mut Checker<'_>, path: &str
 fn check_following(config: &Config, checker: &mut Checker<'_>, path: &str, to: DestinationRef<'_>) {
     let Some(followed) = &to.common().follow_traces else { return };
     let at = format!("{path}.follow_traces");
-    if config.send.find(followed).and_then(DestinationRef::tail_sampling).is_none() {
+    if config.send.find(followed).and_then(|to| to.facts().tail_sampling).is_none() {
         let message = format!("`{at}` names no destination that has `tail_sampling`");
         return checker.error(&at, message, "write it as `otlp/NAME`");
     }

@@ -1,14 +1,25 @@
 //! The kinds of destinations, the section `send`, and a reference to the settings of a destination of any kind.
 //!
-//! Each kind is one row of the table below, from which these types are generated. Its settings implement
+//! Each kind is one file, and one row of the table below, from which these types are generated. Its settings implement
 //! [`KindSettings`]. A kind is a string only in the WAL and in JSON.
 
+mod checks;
+pub mod edge;
+pub mod loki;
+pub mod otlp;
+pub mod prometheus;
+pub mod pyroscope;
+pub mod remote_write;
 mod settings;
 mod table;
 
+pub use settings::{Facts, KindFacts};
+
+use crate::checker::Checker;
 use crate::routing::{Routing, TenantChoice};
-use crate::{Common, EdgeDestination, Loki, Offer, OtlpDestination, Pyroscope, RemoteWrite, Tenant};
+use crate::{Common, TailSampling, Tenant};
 use logs::chunk::FileLabels;
+use model::destination::DestinationClass;
 use model::signal::Signal;
 use settings::KindSettings;
 use std::fmt;
@@ -17,34 +28,23 @@ use std::sync::Arc;
 // A row has the key below `send`, the name of the variant, and the type of the settings.
 table::destination_kinds! {
     /// Destinations that receive logs through Loki's push API, by name.
-    loki: Loki(Loki),
+    loki: Loki(loki::Loki),
     /// Destinations that receive OTLP, such as Tempo or an OpenTelemetry Collector, by name.
-    otlp: Otlp(OtlpDestination),
+    otlp: Otlp(otlp::OtlpDestination),
     /// Destinations that receive profiles through Pyroscope's push API, by name.
-    pyroscope: Pyroscope(Pyroscope),
+    pyroscope: Pyroscope(pyroscope::Pyroscope),
     /// Destinations that receive metrics through Prometheus remote write, by name.
-    remote_write: RemoteWrite(RemoteWrite),
+    remote_write: RemoteWrite(remote_write::RemoteWrite),
     /// Listeners from which Prometheus scrapes the metrics, by name (docs/guides/collecting-metrics.md).
-    prometheus: Prometheus(Offer),
+    prometheus: Prometheus(prometheus::Offer),
     /// Other gateways that receive records of any signal over QUIC, by name.
-    edge: Edge(EdgeDestination),
+    edge: Edge(edge::EdgeDestination),
 }
 
 impl DestinationKind {
-    /// Whether it takes profiles that were received through Pyroscope's `/ingest`.
-    pub fn takes_ingest(self) -> bool {
-        match self {
-            Self::Pyroscope | Self::Edge => true,
-            Self::Loki | Self::Otlp | Self::RemoteWrite | Self::Prometheus => false,
-        }
-    }
-
-    /// Whether its logs are encoded as Loki entries.
-    pub fn takes_loki_entries(self) -> bool {
-        match self {
-            Self::Loki => true,
-            Self::Otlp | Self::Pyroscope | Self::RemoteWrite | Self::Prometheus | Self::Edge => false,
-        }
+    /// Returns the class of the kind with this name, or `None` for a reader of the WAL that is not below `send`.
+    pub fn class_of(name: &str) -> Option<DestinationClass> {
+        DestinationKind::from_name(name).map(|kind| kind.facts().class)
     }
 }
 
@@ -55,13 +55,29 @@ impl fmt::Display for DestinationKind {
 }
 
 impl<'a> DestinationRef<'a> {
+    pub fn facts(self) -> Facts<'a> {
+        self.settings().facts()
+    }
+
+    pub fn class(self) -> DestinationClass {
+        self.kind().facts().class
+    }
+
+    pub fn is_gateway(self) -> bool {
+        self.class() == DestinationClass::Gateway
+    }
+
+    pub(crate) fn check(self, checker: &mut Checker<'_>, path: &str) {
+        self.settings().check(checker, path);
+    }
+
     pub fn common(self) -> &'a Common {
-        self.settings().common()
+        self.facts().common
     }
 
     /// The signals that the destination receives.
     pub fn signals(self) -> &'a [Signal] {
-        self.settings().signals()
+        self.facts().signals
     }
 
     /// The destination's address with a scheme. It may contain credentials.
@@ -69,53 +85,26 @@ impl<'a> DestinationRef<'a> {
         self.settings().url()
     }
 
-    /// The key and the value of its address, if `check` compares that with the gateway's own listeners.
-    pub(crate) fn address_that_may_loop(self) -> Option<(&'static str, &'a str)> {
-        match self {
-            Self::Loki(to) => Some(("url", &to.url)),
-            Self::Otlp(to) => Some(("endpoint", &to.endpoint)),
-            Self::RemoteWrite(to) => Some(("url", &to.url)),
-            Self::Pyroscope(to) => Some(("url", &to.url)),
-            Self::Prometheus(_) | Self::Edge(_) => None,
-        }
-    }
-
     /// The options with which its logs are encoded, if it takes Loki entries.
     pub fn loki_options(self, files: Arc<FileLabels>) -> Option<logs::loki::Options> {
-        match self {
-            Self::Loki(to) => Some(to.encoder_options(files)),
-            Self::Otlp(_) | Self::Pyroscope(_) | Self::RemoteWrite(_) | Self::Prometheus(_) | Self::Edge(_) => None,
-        }
-    }
-
-    pub(crate) fn tenant_setting(self) -> Option<&'a Tenant> {
-        self.settings().tenant()
+        self.facts().loki.map(|loki| loki.encoder_options(files))
     }
 
     /// The tenant of requests that have no other: the only one, or the default.
     pub fn tenant(self) -> Option<&'a str> {
-        self.tenant_setting().map(|tenant| match tenant {
+        self.facts().tenant.map(|tenant| match tenant {
             Tenant::Fixed(name) => name.as_str(),
             Tenant::Chosen(choice) => &choice.default,
         })
     }
 
-    /// The settings with which series are encoded for it, if it takes remote write.
-    pub fn series_writer(self) -> Option<&'a RemoteWrite> {
-        self.settings().series_writer()
-    }
-
     /// Whether it takes scraped series, if it receives metrics.
     pub fn takes_series(self) -> bool {
-        !matches!(self, DestinationRef::Otlp(to) if !to.series)
-    }
-
-    pub fn tail_sampling(self) -> Option<&'a crate::TailSampling> {
-        if let DestinationRef::Otlp(to) = self { to.tail_sampling.as_ref() } else { None }
+        self.kind().facts().takes_series || self.facts().asks_for_series
     }
 
     pub fn tenant_choice(self) -> Option<&'a TenantChoice> {
-        if let Some(Tenant::Chosen(choice)) = self.tenant_setting() { Some(choice) } else { None }
+        if let Some(Tenant::Chosen(choice)) = self.facts().tenant { Some(choice) } else { None }
     }
 
     pub fn routing(self) -> Routing {
@@ -135,6 +124,21 @@ impl<'a> DestinationRef<'a> {
 }
 
 impl Destinations {
+    /// Returns the other gateways, by name.
+    pub fn gateways(&self) -> impl Iterator<Item = (&String, &edge::EdgeDestination)> {
+        self.all().filter_map(|(name, to)| Some((name, to.facts().gateway?)))
+    }
+
+    /// Returns the listeners for metrics, by name.
+    pub fn offers(&self) -> impl Iterator<Item = (&String, &prometheus::Offer)> {
+        self.all().filter_map(|(name, to)| Some((name, to.facts().offer?)))
+    }
+
+    /// Returns the destinations with tail sampling, by name.
+    pub fn sampled(&self) -> impl Iterator<Item = (&String, DestinationRef<'_>, &TailSampling)> {
+        self.all().filter_map(|(name, to)| Some((name, to, to.facts().tail_sampling?)))
+    }
+
     /// Finds a destination by its id in the WAL, `KIND/NAME`.
     pub fn find(&self, id: &str) -> Option<DestinationRef<'_>> {
         let (kind, name) = id.split_once('/')?;

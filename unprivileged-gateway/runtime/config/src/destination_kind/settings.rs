@@ -1,157 +1,90 @@
-//! What the gateway needs to know of the settings of every kind of destination.
+//! What a kind of destination says about itself. Code outside a kind asks for these facts, and never for its name.
 
-use crate::destination::{push_url, url_of};
-use crate::{Common, EdgeDestination, Loki, Offer, OtlpDestination, Pyroscope, RemoteWrite, Tenant};
+use super::{edge::EdgeDestination, loki::Loki, prometheus::Offer, remote_write::RemoteWrite};
+use crate::checker::Checker;
+use crate::{Common, TailSampling, Tenant};
+use model::destination::{DestinationClass, ExportProtocol};
 use model::signal::Signal;
+use std::time::Duration;
 
+/// It is implemented by the settings of each kind.
 pub(super) trait KindSettings {
-    fn common(&self) -> &Common;
+    fn kind_facts() -> KindFacts
+    where
+        Self: Sized;
 
-    fn signals(&self) -> &[Signal];
+    fn facts(&self) -> Facts<'_>;
 
     /// Returns the address with a scheme. It may contain credentials.
     fn url(&self) -> String;
 
-    /// Returns the address as it is configured, and the common settings. Their secrets are masked wherever they appear.
-    fn secret_parts(&mut self) -> (&mut String, &mut Common);
+    /// Returns the addresses as they are configured, and the common settings. Their secrets are masked.
+    fn secret_parts(&mut self) -> (Vec<&mut String>, &mut Common);
 
-    fn tenant(&self) -> Option<&Tenant> {
-        None
-    }
-
-    fn series_writer(&self) -> Option<&RemoteWrite> {
-        None
-    }
+    /// Validates what is particular to the kind. `path` is the key of the destination.
+    fn check(&self, checker: &mut Checker<'_>, path: &str);
 }
 
-impl KindSettings for Loki {
-    fn common(&self) -> &Common {
-        &self.common
-    }
-
-    fn signals(&self) -> &[Signal] {
-        &[Signal::Logs]
-    }
-
-    fn url(&self) -> String {
-        self.url.clone()
-    }
-
-    fn secret_parts(&mut self) -> (&mut String, &mut Common) {
-        (&mut self.url, &mut self.common)
-    }
-
-    fn tenant(&self) -> Option<&Tenant> {
-        self.tenant.as_ref()
-    }
+/// What holds for all destinations of a kind, also for one that is no longer configured.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct KindFacts {
+    pub class: DestinationClass,
+    /// Whether it takes profiles that were received through Pyroscope's `/ingest`.
+    pub takes_ingest: bool,
+    /// Whether it takes scraped series without being told to.
+    pub takes_series: bool,
+    /// Whether its logs are encoded as Loki entries.
+    pub takes_loki_entries: bool,
+    /// Why it cannot get delivered records again, if it cannot.
+    pub why_no_replay: Option<&'static str>,
 }
 
-impl KindSettings for OtlpDestination {
-    fn common(&self) -> &Common {
-        &self.common
-    }
-
-    fn signals(&self) -> &[Signal] {
-        &self.signals
-    }
-
-    fn url(&self) -> String {
-        url_of(self)
-    }
-
-    fn secret_parts(&mut self) -> (&mut String, &mut Common) {
-        (&mut self.endpoint, &mut self.common)
-    }
-
-    fn tenant(&self) -> Option<&Tenant> {
-        self.tenant.as_ref()
-    }
+/// What follows from the settings of one destination.
+#[derive(Clone, Copy)]
+pub struct Facts<'a> {
+    pub common: &'a Common,
+    pub signals: &'a [Signal],
+    pub protocol: ExportProtocol,
+    /// For how long it lets records wait on purpose, beyond `node.max_delay`. Until then it does not count as behind.
+    pub holds_records_for: Duration,
+    pub tenant: Option<&'a Tenant>,
+    /// The key and the value of its address, if that could be one of the gateway's own listeners.
+    pub address_that_may_loop: Option<(&'static str, &'a str)>,
+    /// Whether its settings ask for scraped series, which its kind does not take by default.
+    pub asks_for_series: bool,
+    /// Whether it sends the start times of scraped series.
+    pub needs_start_times: bool,
+    /// Whether it can send an OTLP request in the compressed form in which that has arrived.
+    pub needs_originals: bool,
+    pub tail_sampling: Option<&'a TailSampling>,
+    /// The settings with which its logs are encoded as Loki entries.
+    pub loki: Option<&'a Loki>,
+    /// The settings with which its series are encoded for remote write.
+    pub series_writer: Option<&'a RemoteWrite>,
+    /// The settings of a [`DestinationClass::Listener`].
+    pub offer: Option<&'a Offer>,
+    /// The settings of a [`DestinationClass::Gateway`].
+    pub gateway: Option<&'a EdgeDestination>,
 }
 
-impl KindSettings for Pyroscope {
-    fn common(&self) -> &Common {
-        &self.common
-    }
-
-    fn signals(&self) -> &[Signal] {
-        &[Signal::Profiles]
-    }
-
-    fn url(&self) -> String {
-        push_url(self)
-    }
-
-    fn secret_parts(&mut self) -> (&mut String, &mut Common) {
-        (&mut self.url, &mut self.common)
-    }
-
-    fn tenant(&self) -> Option<&Tenant> {
-        self.tenant.as_ref()
-    }
-}
-
-impl KindSettings for RemoteWrite {
-    fn common(&self) -> &Common {
-        &self.common
-    }
-
-    fn signals(&self) -> &[Signal] {
-        &[Signal::Metrics]
-    }
-
-    fn url(&self) -> String {
-        self.url.clone()
-    }
-
-    fn secret_parts(&mut self) -> (&mut String, &mut Common) {
-        (&mut self.url, &mut self.common)
-    }
-
-    fn tenant(&self) -> Option<&Tenant> {
-        self.tenant.as_ref()
-    }
-
-    fn series_writer(&self) -> Option<&RemoteWrite> {
-        Some(self)
-    }
-}
-
-impl KindSettings for Offer {
-    fn common(&self) -> &Common {
-        &self.writer.common
-    }
-
-    fn signals(&self) -> &[Signal] {
-        &[Signal::Metrics]
-    }
-
-    fn url(&self) -> String {
-        self.writer.url.clone()
-    }
-
-    fn secret_parts(&mut self) -> (&mut String, &mut Common) {
-        (&mut self.writer.url, &mut self.writer.common)
-    }
-
-    fn series_writer(&self) -> Option<&RemoteWrite> {
-        Some(&self.writer)
-    }
-}
-
-impl KindSettings for EdgeDestination {
-    fn common(&self) -> &Common {
-        &self.common
-    }
-
-    fn signals(&self) -> &[Signal] {
-        &self.signals
-    }
-
-    fn url(&self) -> String {
-        format!("quic://{}", self.endpoint)
-    }
-
-    fn secret_parts(&mut self) -> (&mut String, &mut Common) {
-        (&mut self.endpoint, &mut self.common)
+impl<'a> Facts<'a> {
+    /// Returns the facts of a destination that has no further ones.
+    pub(super) fn new(common: &'a Common, signals: &'a [Signal]) -> Facts<'a> {
+        Facts {
+            common,
+            signals,
+            protocol: ExportProtocol::None,
+            holds_records_for: Duration::ZERO,
+            tenant: None,
+            address_that_may_loop: None,
+            asks_for_series: false,
+            needs_start_times: false,
+            needs_originals: false,
+            tail_sampling: None,
+            loki: None,
+            series_writer: None,
+            offer: None,
+            gateway: None,
+        }
     }
 }

@@ -9,6 +9,14 @@ macro_rules! destination_kinds {
         }
 
         impl DestinationKind {
+            pub const ALL: &[DestinationKind] = &[$(Self::$variant,)+];
+
+            pub fn facts(self) -> KindFacts {
+                match self {
+                    $(Self::$variant => <$settings>::kind_facts(),)+
+                }
+            }
+
             /// The key below `send`, which is also the first part of a destination's id in the WAL.
             pub const fn name(self) -> &'static str {
                 match self {
@@ -18,7 +26,7 @@ macro_rules! destination_kinds {
 
             /// Returns `None` for readers of the WAL that are not configured below `send`, such as the local view.
             pub fn from_name(name: &str) -> Option<DestinationKind> {
-                [$(Self::$variant,)+].into_iter().find(|kind| kind.name() == name)
+                Self::ALL.iter().copied().find(|kind| kind.name() == name)
             }
         }
 
@@ -79,8 +87,8 @@ macro_rules! destination_kinds {
                 std::iter::empty()$(.chain(self.$key.iter().map(|(name, to)| (name, DestinationRef::$variant(to)))))+
             }
 
-            /// Returns the address and the common settings of every destination, in order to mask their secrets.
-            pub(crate) fn secret_parts(&mut self) -> impl Iterator<Item = (&mut String, &mut Common)> {
+            /// Returns the addresses and the common settings of every destination, in order to mask their secrets.
+            pub(crate) fn secret_parts(&mut self) -> impl Iterator<Item = (Vec<&mut String>, &mut Common)> {
                 std::iter::empty()$(.chain(self.$key.values_mut().map(KindSettings::secret_parts)))+
             }
         }

@@ -13,8 +13,9 @@ pub(super) use values::check_values;
 
 use crate::mask::safe_key;
 use crate::schema::{self, Schema};
-use crate::validate::{join, shape_of_condition};
+use crate::validate::shape_of_condition;
 use crate::yaml_tree::Entry;
+use crate::yaml_tree::join;
 
 /// Returns the path of a setting that follows a comma in the value of `--set`, as `c.d` does in `--set a.b=1,c.d=2`.
 /// Helm would read two assignments there, but the gateway reads one.

@@ -179,6 +179,10 @@ pub(super) fn merge(mut layers: Vec<Node>) -> Option<Node> {
     Some(Node { place, value: Value::Map(keys.into_iter().filter_map(entry).collect()) })
 }
 
+pub(crate) fn join(path: &str, key: &str) -> String {
+    if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

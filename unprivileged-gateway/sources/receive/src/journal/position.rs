@@ -144,7 +144,11 @@ impl Positions {
             signal: Signal::Logs,
             kind: FrameKind::OtlpLogs,
             items: 0,
-            intake_meta: IntakeMetadata { received_at: now_ns(), peer: "journal".into(), ..IntakeMetadata::default() },
+            intake_meta: IntakeMetadata {
+                received_at: now_ns(),
+                peer: model::envelope::JOURNAL_PEER.into(),
+                ..IntakeMetadata::default()
+            },
             body: Vec::new(),
             source: Source::Journal,
             origin: Some(self.next_origin(boot, position)),

@@ -295,7 +295,7 @@ impl<'a> Reading<'a> {
                 items,
                 intake_meta: IntakeMetadata {
                     received_at: now_ns(),
-                    peer: "journal".into(),
+                    peer: model::envelope::JOURNAL_PEER.into(),
                     labels: labels.clone(),
                     source: self.reader.stored_name.clone(),
                     clock: self.clock_offset.and_then(|offset| intake.store().unset_clock().mark_of_entries(offset)),

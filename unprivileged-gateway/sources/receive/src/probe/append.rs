@@ -71,8 +71,6 @@ pub(super) struct AppendAttempt<'a> {
     /// The time at which the frame was queued.
     pub(super) since: Instant,
     pub(super) records: &'a mut OpenRecords,
-    /// Whether the probe can keep the bytes of open records. If not, every record ends with its chunk.
-    pub(super) can_keep: bool,
     /// The receipt of the last appended frame, which the next one must not overtake.
     pub(super) last: &'a mut Option<Receipt>,
     pub(super) sum: &'a mut AppendedTotals,
@@ -137,11 +135,6 @@ impl AppendAttempt<'_> {
             let chunk = Chunk { file, offset: *offset, context, metadata: &metadata };
             let consumed = self.add_to_records(&stages, &rules, &chunk, bytes, dropped_by);
             consume(offset, bytes, consumed);
-            if bytes.is_empty() && !self.can_keep {
-                // An old probe cannot send acknowledged bytes again, so no record may stay open.
-                self.records.flush(&stages, &file.join_key);
-                self.records.pending.keeps.clear();
-            }
             self.append_built_frames()?;
         }
         Ok(())
@@ -182,9 +175,6 @@ impl AppendAttempt<'_> {
     /// Whether a line begins before a chunk or ends after it. Such a chunk is assembled here even without rules,
     /// because a reader of the WAL cannot tell a delay from a line that never ends.
     fn has_partial_line(&self, file: &LogFile, offset: u64, bytes: &[u8], has_more: bool) -> bool {
-        if !self.can_keep {
-            return false;
-        }
         let continues_earlier_chunk = self.records.holds_bytes_of(file);
         if continues_earlier_chunk {
             return true;

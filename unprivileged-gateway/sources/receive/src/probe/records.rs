@@ -402,8 +402,7 @@ impl Source {
         let records = batch.records;
         let tally = batch.tally.clone();
         let hidden = Some(batch.mark.to_vec());
-        let (kind, body) = batch.into_frame();
-        (end, Some(Content { kind, body: body.into(), records, tally, hidden }))
+        (end, Some(Content { kind: FrameKind::LogRecords, body: batch.into_body().into(), records, tally, hidden }))
     }
 
     /// Builds the frames for the bytes up to the position `end`, and updates what the probe has to keep.

@@ -128,8 +128,8 @@ pub(super) async fn run<S: AsyncRead + AsyncWrite>(
         start: hello.start,
         host: hello.host,
         files,
-        logs: StreamQueue::new(Signal::Logs, hello.can_keep),
-        profiles: StreamQueue::new(Signal::Profiles, false),
+        logs: StreamQueue::new(Signal::Logs),
+        profiles: StreamQueue::new(Signal::Profiles),
         window_check: WindowCheck::default(),
         stop,
         blocked_by: [None, None],
@@ -161,7 +161,8 @@ async fn read_hello(
 /// Fails unless the first frame of a connection is a Hello with the version of this gateway.
 fn expect_hello(received: ReceivedFrame) -> Result<Hello, String> {
     match received.frame.message {
-        Message::Hello(hello) if hello.version == VERSION => Ok(hello),
+        Message::Hello(hello) if hello.version == VERSION && hello.can_keep => Ok(hello),
+        Message::Hello(hello) if hello.version == VERSION => Err("the probe is too old; update both together".into()),
         Message::Hello(hello) => Err(format!(
             "the probe uses protocol version {}, but this gateway uses {VERSION}; update both together",
             hello.version
@@ -444,11 +445,6 @@ impl ProbeContext {
             && let Some(cpu) = hello.features.iter().find(|feature| feature.name == "cpu" && !feature.on)
         {
             self.telemetry.probe().cannot_sample(&cpu.reason);
-        }
-
-        if !hello.can_keep {
-            let text = "the probe is older than this gateway, so `parse` may split records that span lines; update it";
-            self.warn_once("can_keep", text);
         }
     }
 

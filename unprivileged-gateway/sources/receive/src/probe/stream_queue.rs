@@ -77,12 +77,10 @@ pub(super) struct StreamQueue {
     /// The highest sequence number received on this connection.
     newest_seq: Option<u64>,
     records: OpenRecords,
-    /// Whether the probe can keep the bytes of open records.
-    can_keep: bool,
 }
 
 impl StreamQueue {
-    pub(super) fn new(signal: Signal, can_keep: bool) -> StreamQueue {
+    pub(super) fn new(signal: Signal) -> StreamQueue {
         StreamQueue {
             signal,
             waiting: VecDeque::new(),
@@ -93,7 +91,6 @@ impl StreamQueue {
             last_receipt: None,
             newest_seq: None,
             records: OpenRecords::default(),
-            can_keep,
         }
     }
 
@@ -175,7 +172,6 @@ impl StreamQueue {
                 pod_metadata,
                 since,
                 records: &mut self.records,
-                can_keep: self.can_keep,
                 last: &mut self.last_receipt,
                 sum: &mut front.appended,
                 report_gap: emit,

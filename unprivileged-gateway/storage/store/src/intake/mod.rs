@@ -293,7 +293,10 @@ impl FrameSink for Intake {
 
     fn serves_ingest(&self) -> bool {
         let Ok(log) = self.store.log_for(Signal::Profiles) else { return false };
-        log.ledgers().keys().filter_map(|id| DestinationKind::from_name(id.kind())).any(DestinationKind::takes_ingest)
+        log.ledgers()
+            .keys()
+            .filter_map(|id| DestinationKind::from_name(id.kind()))
+            .any(|kind| kind.facts().takes_ingest)
     }
 
     async fn accept(&self, incoming: IncomingFrame) -> Result<(), Refusal> {

@@ -4,16 +4,17 @@
 //! [`super::log_schedule`] limits their rate.
 
 use super::log_schedule::{OutageLine, Outages, Reminder, Totals};
-use super::{AT_MOST, Health, Ledger, MAX_AGE, QUARANTINE_FULL, WAL_FULL};
+use super::{Health, Ledger};
+use model::drop_rule::DropRule;
 use std::time::Instant;
 use telemetry::{ExportProtocol, Rejection, Suspects};
 
 /// The rules that delete undelivered records, each with its message.
 const DROP_MESSAGES: [(&str, &str); 4] = [
-    (AT_MOST, "backlog exceeds `at_most`; dropping the oldest records"),
-    (MAX_AGE, "backlog is older than `max_age`; dropping the oldest records"),
-    (WAL_FULL, "backlog fills the WAL; dropping the oldest records that another backend has confirmed"),
-    (QUARANTINE_FULL, "quarantine is full; dropping rejected records"),
+    (DropRule::AtMost.name(), "backlog exceeds `at_most`; dropping the oldest records"),
+    (DropRule::MaxAge.name(), "backlog is older than `max_age`; dropping the oldest records"),
+    (DropRule::WalFull.name(), "backlog fills the WAL; dropping the oldest records that another backend has confirmed"),
+    (DropRule::QuarantineFull.name(), "quarantine is full; dropping rejected records"),
 ];
 
 const OUT_OF_ORDER_HINT: &str = "the receiver needs an out-of-order window that covers the age of these samples \

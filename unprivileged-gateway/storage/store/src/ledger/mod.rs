@@ -16,6 +16,7 @@ pub use step::{Counts, Coverage, CursorStep, Outcome};
 
 use crate::SignalLog;
 use announce::Announced;
+use model::drop_rule::DropRule;
 use model::signal::Signal;
 use parking_lot::Mutex;
 use reading::CurrentReader;
@@ -29,19 +30,6 @@ use telemetry::{
 use telemetry::{FailingTenant, Refusal, Rejection, Suspects};
 use wal::{DestinationId, Log};
 
-/// The rule under which the oldest records are dropped when a destination's backlog exceeds its `at_most`.
-pub const AT_MOST: &str = "at_most";
-/// The rule under which records older than their destination's `max_age` are dropped.
-pub const MAX_AGE: &str = "max_age";
-/// The rule under which a failing destination drops confirmed records when the WAL is almost full.
-pub const WAL_FULL: &str = "wal_full";
-/// The rule under which rejected records are dropped for lack of space in the quarantine.
-pub const QUARANTINE_FULL: &str = "quarantine_full";
-/// The rule for records that a destination with `intake: false` does not get.
-pub const INTAKE_OFF: &str = "intake_off";
-/// The rule under which a destination that is no longer configured loses its oldest records when the WAL fills.
-pub const NOT_CONFIGURED: &str = "not_configured";
-
 /// The maximum stored length of a backend's error text or a sender's name.
 const TEXT_BYTES_MAX: usize = 2_048;
 /// The maximum number of rate-limited streams, and of failing tenants, that are listed.
@@ -53,7 +41,7 @@ fn truncated(text: &str) -> String {
 
 /// Why the oldest part of a backlog is passed without being sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DropRule {
+pub enum Floor {
     AtMost,
     MaxAge,
     /// What the destination needs of the frames has been copied to the end of the WAL, so nothing is lost.
@@ -62,16 +50,16 @@ pub enum DropRule {
     WalFull,
 }
 
-impl DropRule {
-    const ALL: [DropRule; 4] = [DropRule::AtMost, DropRule::MaxAge, DropRule::Moved, DropRule::WalFull];
+impl Floor {
+    const ALL: [Floor; 4] = [Floor::AtMost, Floor::MaxAge, Floor::Moved, Floor::WalFull];
 
-    /// The label `rule` under which its drops are counted.
-    pub const fn name(self) -> &'static str {
+    /// Returns the outcome of the records below it.
+    pub fn outcome(self) -> Outcome {
         match self {
-            DropRule::AtMost => AT_MOST,
-            DropRule::MaxAge => MAX_AGE,
-            DropRule::Moved => "moved",
-            DropRule::WalFull => WAL_FULL,
+            Floor::AtMost => Outcome::Dropped(DropRule::AtMost.name()),
+            Floor::MaxAge => Outcome::Dropped(DropRule::MaxAge.name()),
+            Floor::Moved => Outcome::Unwanted,
+            Floor::WalFull => Outcome::Dropped(DropRule::WalFull.name()),
         }
     }
 }
@@ -98,6 +86,8 @@ pub struct Health {
     pub refusal: Option<Refusal>,
     /// The destination has stopped because rejected records do not fit into the quarantine.
     pub is_quarantine_full: bool,
+    /// Whether the last failure was one of the gateway's own disk.
+    pub is_disk_unreadable: bool,
 }
 
 /// The ledger of one destination for one signal and shard. The shards share the counters in `account`.
@@ -118,9 +108,9 @@ pub struct Ledger {
     announced: Mutex<Announced>,
     /// Whether a request of [`Ledger::set_aside`] is pending.
     set_aside: AtomicBool,
-    /// For each [`DropRule`], records below this number are dropped instead of sent.
-    floors: [AtomicU64; DropRule::ALL.len()],
-    /// The records below the floor of [`DropRule::WalFull`].
+    /// For each [`Floor`], records below this number are dropped instead of sent.
+    floors: [AtomicU64; Floor::ALL.len()],
+    /// The records below the floor of [`Floor::WalFull`].
     given_up: Mutex<given_up::GivenUp>,
     /// The time of [`Health::failing_since_ms`] on a clock that does not step.
     failing_since: Mutex<Option<Instant>>,
@@ -244,6 +234,12 @@ impl Ledger {
         self.record_failure(DestinationState::Retrying, text, pause);
     }
 
+    /// Like [`Ledger::failed`], but the cause is this gateway's own disk.
+    pub fn failed_to_read(&self, what: &str, error: impl std::fmt::Display, pause: Duration) {
+        self.failed(format!("the gateway cannot read {what}: {error}"), pause);
+        self.health.lock().is_disk_unreadable = true;
+    }
+
     /// Like [`Ledger::failed`], but the destination responds and refuses everything, which usually needs an operator.
     /// If there was an HTTP response, `text` has the form `HTTP 400 from URL: the backend's text`.
     pub fn refused(&self, text: String, pause: Duration) {
@@ -263,6 +259,7 @@ impl Ledger {
             *self.failing_since.lock() = Some(telemetry::now());
         }
         health.state = state;
+        health.is_disk_unreadable = false;
         health.failing_since_ms.get_or_insert(now_ms);
         let since_ms = health.refusal.as_ref().map_or(now_ms, |refusal| refusal.since_ms);
         health.refusal = is_refusal.then(|| Refusal::new(self.signal, since_ms, text.clone()));
@@ -405,14 +402,14 @@ impl Ledger {
     }
 
     /// Makes the delivery loop drop the records below `seq` under `rule`. A floor never decreases.
-    pub fn drop_below(&self, seq: u64, rule: DropRule) {
+    pub fn drop_below(&self, seq: u64, rule: Floor) {
         self.floors[rule as usize].fetch_max(seq, Ordering::Relaxed);
     }
 
-    /// Raises the floor of [`DropRule::WalFull`]. Of the records that it passes, `copied` do not count as dropped.
+    /// Raises the floor of [`Floor::WalFull`]. Of the records that it passes, `copied` do not count as dropped.
     pub(crate) fn give_up_below(&self, seq: u64, lost: u64, copied: u64) {
         self.given_up.lock().add(seq, lost, copied);
-        self.drop_below(seq, DropRule::WalFull);
+        self.drop_below(seq, Floor::WalFull);
     }
 
     /// Returns for how long all requests have failed. It is zero if only some fail, and `None` if none does.
@@ -435,10 +432,10 @@ impl Ledger {
         self.floors.iter().map(|floor| floor.load(Ordering::Relaxed)).max().unwrap_or_default()
     }
 
-    /// Returns the name of the rule that drops record `seq`, if any. `at_most` takes precedence over `max_age`.
-    pub fn drop_rule(&self, seq: u64) -> Option<&'static str> {
-        let applies = |rule: &DropRule| seq < self.floors[*rule as usize].load(Ordering::Relaxed);
-        DropRule::ALL.into_iter().find(applies).map(DropRule::name)
+    /// Returns a floor that lies above the record `seq`, if any. `at_most` takes precedence over `max_age`.
+    pub fn floor_above(&self, seq: u64) -> Option<Floor> {
+        let applies = |rule: &Floor| seq < self.floors[*rule as usize].load(Ordering::Relaxed);
+        Floor::ALL.into_iter().find(applies)
     }
 
     pub fn health(&self) -> Health {

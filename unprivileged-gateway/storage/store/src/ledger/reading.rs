@@ -10,7 +10,8 @@
 //! its steps are ignored.
 
 use super::credit::Credit;
-use super::{CursorStep, Ledger, WAL_FULL};
+use super::{CursorStep, Ledger};
+use model::drop_rule::DropRule;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -141,7 +142,10 @@ impl Ledger {
     /// Takes the records that are sent later as copies out of the dropped ones, and returns their number.
     fn remove_copied(&self, dropped: &mut Vec<(&str, u64)>, cursor: u64) -> u64 {
         let mut none = 0;
-        let records = dropped.iter_mut().find(|(rule, _)| *rule == WAL_FULL).map_or(&mut none, |(_, records)| records);
+        let records = dropped
+            .iter_mut()
+            .find(|(rule, _)| *rule == DropRule::WalFull.name())
+            .map_or(&mut none, |(_, records)| records);
         let copied = self.given_up.lock().take_copied(*records, cursor);
         *records -= copied;
         dropped.retain(|(_, records)| *records > 0);

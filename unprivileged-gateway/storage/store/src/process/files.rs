@@ -6,7 +6,7 @@
 use super::Stages;
 use super::{ParserError, StagesError};
 use crate::reader::file_lines;
-use config::{Config, DestinationKind, Parse};
+use config::{Config, Parse};
 use logs::chunk::FileLabels;
 use logs::file::{LogFileInfo, PodLogPath};
 use logs::parse::{Format, Parser, Settings};
@@ -108,9 +108,9 @@ impl FileParsers {
         let settings = Settings { format: Format::None, unwrap: true, ..Settings::default() };
         let unwrapping = Parser::new("logs.docker", &settings, &[], &mut budget).ok().map(Arc::new);
 
-        let edges = config.send.all().filter(|(_, to)| to.kind() == DestinationKind::Edge);
+        let edges = config.send.all().filter(|(_, to)| to.is_gateway());
         let mut routes = edges.filter_map(|(_, to)| Route::new(&to.routing().route()?, Signal::Logs).ok());
-        let is_reordered = config.send.edge.values().any(|edge| edge.common.fresh_first.is_some());
+        let is_reordered = config.send.gateways().any(|(_, edge)| edge.common.fresh_first.is_some());
         let needs_records = is_reordered || routes.any(|route| route.reads_lines());
         let splitting = if needs_records {
             Parser::new("send.edge", &Settings { unwrap: false, ..settings }, &[], &mut budget).ok().map(Arc::new)

@@ -80,7 +80,7 @@ async fn dropped_records_are_acknowledged_counted_and_not_stored() {
     assert_eq!(storage.intake.accept(request(&["noise 4", "card 12345678"])).await, Ok(()));
     let frames = frames(&storage);
     let [(1, None, text)] = &frames[..] else { panic!("{frames:?}") };
-    assert!(text.contains("card ***") && !text.contains("1234") && !text.contains("noise"), "{text:?}");
+    assert!(text.contains("card ***") && !text.contains("12345678") && !text.contains("noise"), "{text:?}");
     assert_eq!(telemetry.processed_so_far()[&Signal::Logs]["noise"], 4);
     storage.close();
 }

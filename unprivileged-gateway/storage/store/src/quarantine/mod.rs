@@ -18,7 +18,7 @@ mod tests;
 
 pub use frames::quarantine::{Header, ItemFormat, Markers, Summary, open, quarantine_start};
 pub use frames::quarantine::{SET_ASIDE, TENANT_FAILED, TOO_MANY_TENANTS, UNACCOUNTED};
-pub use purge::{PURGED, preview_purge};
+pub use purge::preview_purge;
 pub use resolve::{Resolver, Selection, StoredItem, unresolved};
 
 use crate::commit::{CommitSettings, Committer};

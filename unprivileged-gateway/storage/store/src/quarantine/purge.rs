@@ -3,12 +3,10 @@
 use super::{Header, QuarantineLog, Resolver, Selection, unresolved};
 use crate::incoming::Refusal;
 use api::{PurgeResponse, PurgedItems};
+use model::drop_rule::DropRule;
 use model::signal::Signal;
 use std::collections::BTreeMap;
 use wal::inspect::LogView;
-
-/// The rule under which purged records are counted as dropped.
-pub const PURGED: &str = "purged";
 
 /// Items, records and bytes, by destination and signal.
 #[derive(Default)]
@@ -60,23 +58,23 @@ impl QuarantineLog {
                 unsaved.add(header, bytes.len());
             }
             if resolver.note(&item, selected.is_some())? {
-                self.report_dropped(std::mem::take(&mut unsaved), PURGED);
+                self.report_dropped(std::mem::take(&mut unsaved), DropRule::Purged);
             }
         }
         resolver.finish(view)?;
-        self.report_dropped(unsaved, PURGED);
+        self.report_dropped(unsaved, DropRule::Purged);
         Ok(all.response(true))
     }
 
-    pub(super) fn report_dropped(&self, totals: Totals, rule: &'static str) {
+    pub(super) fn report_dropped(&self, totals: Totals, rule: DropRule) {
         let message = match rule {
-            PURGED => "records deleted by `wal quarantine purge`",
+            DropRule::Purged => "records deleted by `wal quarantine purge`",
             _ => "the oldest rejected records are dropped, because their space is needed",
         };
         for ((destination, signal), [_, records, bytes]) in totals.0 {
             tracing::warn!(destination, signal, records, bytes, "{message}");
             if let Some(signal) = Signal::ALL.into_iter().find(|known| known.name() == signal) {
-                self.0.telemetry.dropped(signal, rule, records);
+                self.0.telemetry.dropped(signal, rule.name(), records);
             }
         }
     }

@@ -7,8 +7,8 @@ use super::purge::Totals;
 use super::resolve::unresolved_with;
 use super::{Header, QuarantineLog, Resolver, Selection};
 use crate::incoming::Refusal;
-use crate::ledger::QUARANTINE_FULL;
 use config::{Config, OnQuarantineFull};
+use model::drop_rule::DropRule;
 use model::signal::Signal;
 use std::time::Duration;
 use wal::inspect::LogView;
@@ -103,7 +103,7 @@ impl QuarantineLog {
                 has_kept_any = true;
             }
             if resolver.note(&item, dropped.is_some())? {
-                self.report_dropped(std::mem::take(&mut unsaved), QUARANTINE_FULL);
+                self.report_dropped(std::mem::take(&mut unsaved), DropRule::QuarantineFull);
             }
             if dropped_bytes >= bytes {
                 break;
@@ -115,7 +115,7 @@ impl QuarantineLog {
         } else {
             resolver.save()?;
         }
-        self.report_dropped(unsaved, QUARANTINE_FULL);
+        self.report_dropped(unsaved, DropRule::QuarantineFull);
         self.request_sync();
         Ok(dropped_bytes)
     }

@@ -4,6 +4,7 @@ use super::*;
 use crate::Storage;
 use config::{FakeEnvironment, Request, load};
 use frames::quarantine::frames;
+use model::drop_rule::DropRule;
 use otlp_types::logs::{LogsData, ResourceLogs, ScopeLogs};
 use prost::Message;
 use render::log_json;
@@ -180,7 +181,7 @@ async fn a_purge_frees_a_full_quarantine_although_its_oldest_item_stays() {
         let purged = before - rare.len() as u64;
         assert_eq!((source_seqs(&fixture.view()), quarantine.kept()), (rare.clone(), rare.len() as u64));
         let dropped = quarantine.0.telemetry.dropped_by_rule(Signal::Logs, &Default::default());
-        assert_eq!((response.destinations[0].records, dropped[PURGED]), (purged, purged));
+        assert_eq!((response.destinations[0].records, dropped[DropRule::Purged.name()]), (purged, purged));
         assert!(fixture.view().verify().is_whole());
         let again = fill(quarantine, bytes, 4).await;
         assert!(again * 3 >= stored * 2, "{again} items fit after the purge, and {stored} before");

@@ -194,11 +194,11 @@ impl History {
         let join = |(from, (selector, hold_back))| Selection(from, selector, hold_back);
         self.selectors = selectors.into_iter().map(join).collect();
 
-        let write_relabel = to.series_writer().map(|to| to.write_relabel.clone()).unwrap_or_default();
+        let write_relabel = to.facts().series_writer.map(|to| to.write_relabel.clone()).unwrap_or_default();
         let reductions = AppliedRules {
             repeats: routing.repeats,
             write_relabel,
-            samples_traces: to.tail_sampling().is_some(),
+            samples_traces: to.facts().tail_sampling.is_some(),
             ..AppliedRules::default()
         };
         add_version(&mut self.reductions, starts.reductions, reductions, stored);

@@ -138,7 +138,7 @@ fn requested_destinations<'a>(
 /// Lists each destination that allows releases in the result, even if it will get nothing.
 fn list_destinations(progress: &watch::Sender<ReleaseResponse>, destinations: &[(DestinationId, DestinationRef<'_>)]) {
     for (id, to) in destinations {
-        if to.routing().release_route().is_some() || to.tail_sampling().is_some() {
+        if to.routing().release_route().is_some() || to.facts().tail_sampling.is_some() {
             ensure_row(progress, id);
         }
     }

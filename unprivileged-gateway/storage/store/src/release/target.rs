@@ -10,7 +10,7 @@
 use super::{AppliedRules, PastRules};
 use crate::sampler_cursor::{cursor_of, is_sampled};
 use crate::{Releases, SignalLog};
-use config::{DestinationKind, DestinationRef, Routing};
+use config::{DestinationRef, Routing};
 use model::signal::Signal;
 use process::release::Candidate;
 use process::route::Route;
@@ -167,7 +167,7 @@ impl Target {
 
         Some(Target {
             id: id.clone(),
-            gets_whole_chunks: to.kind() == DestinationKind::Edge,
+            gets_whole_chunks: to.is_gateway(),
             past,
             binding: Route::new(&binding, signal).ok()?,
             sampling,

@@ -14,7 +14,7 @@ const MILLISECOND_NS: i64 = 1_000_000;
 
 /// The reader of a journal marks its frames itself.
 fn is_of_journal(intake_meta: &IntakeMetadata) -> bool {
-    intake_meta.peer == "journal"
+    intake_meta.peer == model::envelope::JOURNAL_PEER
 }
 
 /// Whether a frame may have records whose time is that of their receipt.

@@ -14,7 +14,7 @@ mod unconfirmed;
 use crate::needed::{Backlog, sync_copies};
 use crate::release::search::{Extract, append_copy};
 use crate::{PUSH_REFUSED_FROM, Role, SignalLog, Store, frame_codec};
-use config::{Config, DestinationKind, DestinationRef, OnWalFull};
+use config::{Config, DestinationRef, OnWalFull};
 use std::collections::VecDeque;
 use std::error::Error;
 use std::time::{Duration, Instant};
@@ -171,7 +171,7 @@ impl Failing<'_> {
             && stored_bytes < EXAMINED_BYTES_MAX
             && let Some(frame) = frames.next_frame()?.filter(|frame| frame.seq < limit)
         {
-            if self.to.kind() == DestinationKind::Edge && !frame.unconfirmed.is_empty() {
+            if self.to.is_gateway() && !frame.unconfirmed.is_empty() {
                 break;
             }
             stored_bytes += frame.stored_bytes;

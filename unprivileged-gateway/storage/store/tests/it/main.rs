@@ -8,7 +8,7 @@ use serde_json::Value;
 use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 use store::intake::{FrameSink, IncomingFrame};
-use store::{DropRule, Ledger, Storage};
+use store::{Floor, Ledger, Storage};
 use telemetry::source::Source;
 use telemetry::{DestinationState, FinishedRecords, Suspects, Telemetry, logging};
 use wal::DestinationId;
@@ -150,13 +150,13 @@ async fn a_full_quarantine_stops_the_destination_until_there_is_space() {
 async fn each_drop_rule_has_its_own_floor_and_its_own_line() {
     let fixture = Fixture::new("loki", "drops").await;
     let ledger = &fixture.ledger;
-    ledger.drop_below(5, DropRule::AtMost);
-    ledger.drop_below(9, DropRule::MaxAge);
-    ledger.drop_below(2, DropRule::MaxAge);
+    ledger.drop_below(5, Floor::AtMost);
+    ledger.drop_below(9, Floor::MaxAge);
+    ledger.drop_below(2, Floor::MaxAge);
     assert_eq!(ledger.floor(), 9);
     assert_eq!(
-        [4, 5, 8, 9].map(|seq| ledger.drop_rule(seq)),
-        [Some("at_most"), Some("max_age"), Some("max_age"), None]
+        [4, 5, 8, 9].map(|seq| ledger.floor_above(seq)),
+        [Some(Floor::AtMost), Some(Floor::MaxAge), Some(Floor::MaxAge), None]
     );
     let dropped = [("at_most", 1), ("max_age", 2), ("quarantine_full", 3), ("intake_off", 4)];
     ledger.account().record_finished(Signal::Logs, &FinishedRecords { dropped: &dropped, ..Default::default() }, || ());

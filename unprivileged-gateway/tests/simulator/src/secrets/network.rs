@@ -1,7 +1,7 @@
 //! The backends of the members, and the link over which the edge reaches the real intake of a member.
 
 use super::model::{Backend, Exit, Model};
-use crate::cores::{Pipes, read};
+use crate::cores::{Pipes, accept, read};
 use crate::records::find_markers;
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -104,7 +104,7 @@ impl Connector for CoreLink {
             let (streams, opened) = mpsc::unbounded_channel();
             let closed = CancellationToken::new();
             let node = intake.store().directory().node();
-            let core = Welcome { version: VERSION, node, name: "core".into(), bundles: 0, ..Welcome::default() };
+            let core = Welcome { version: VERSION, node, name: "core".into(), ..Welcome::default() };
             let control = Box::pin(this.serve(opened, closed.clone()));
             Ok(Connected { core, link: Box::new(Pipes { streams, closed }), is_tunnel: false, control })
         })
@@ -121,7 +121,7 @@ impl CoreLink {
     }
 
     async fn receive(&self, mut stream: DuplexStream, closed: &CancellationToken) -> Option<()> {
-        let (Message::Begin(begin), _) = read(&mut stream).await? else { panic!("a stream must start with Begin") };
+        let begin = accept(&mut stream).await?;
         let signal = Signal::ALL[usize::from(begin.signal)];
         loop {
             let (message, payload) = read(&mut stream).await?;

@@ -5,7 +5,6 @@ use super::node_connections::NodeConnections;
 use crate::cluster_auth::ClusterAuth;
 use crate::orphans::OrphanedLogs;
 use crate::query::Queries;
-use crate::wire::BUNDLE_BYTES_MAX;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -19,8 +18,9 @@ use wal::NodeId;
 
 /// The maximum number of TCP connections that have not begun their QUIC handshake. They keep out no edge over UDP.
 pub(super) const OPENING_TUNNELS_MAX: usize = 256;
-/// The memory budget is divided by this to get the maximum size of a decompressed bundle.
-const BUNDLE_SHARE: u64 = 16;
+/// The memory budget is divided by this to get the size up to which a frame may arrive uncompressed.
+const RAW_FRAME_SHARE: u64 = 16;
+const RAW_FRAME_BYTES_MAX: u64 = 4 << 20;
 
 /// The parts of the gateway that a listener uses.
 pub struct Parts<'a> {
@@ -76,9 +76,8 @@ impl SessionContext {
         })
     }
 
-    /// Returns the maximum content size of a bundle, so that one bundle uses only a part of the memory budget.
-    pub(super) fn bundles(&self) -> u32 {
-        (self.budget.limit() / BUNDLE_SHARE).min(BUNDLE_BYTES_MAX as u64) as u32
+    pub(super) fn raw_bytes_max(&self) -> u32 {
+        (self.budget.limit() / RAW_FRAME_SHARE).min(RAW_FRAME_BYTES_MAX) as u32
     }
 
     pub(super) fn source(&self) -> Source {

@@ -233,10 +233,9 @@ fn list_for_queries(context: &SessionContext, connection: &Connection, hello: &H
     let channel = match (&context.listener, hello.queries.map(|offer| offer.permission)) {
         (PeerAuth::Members { .. }, _) | (_, Some(Permission::OtherShard)) => return None,
         (_, Some(Permission::Allowed)) => Ok(Channel::Quic(connection.clone())),
-        (_, Some(Permission::Refused)) => {
+        (_, Some(Permission::Refused) | None) => {
             Err("it does not allow queries; set `send.edge.NAME.allow_queries: true` on it")
         }
-        (_, None) => Err("it runs an older version, which accepts no queries; upgrade it"),
     };
     let forwards = hello.queries.map_or(Signals::of(&Signal::ALL), |offer| offer.forwards);
     let links = context.queries.links();
@@ -304,9 +303,7 @@ async fn verify_member(
     let key = checked.map_err(|mismatch| refusal(Reason::Key, RETRY_AFTER_MS, mismatch.to_string()))?;
 
     let proof = key.proof(connection, Role::Successor, &hello.node.0);
-    // `rules` is a hash of the `send` section. An earlier version hands over only to a member that reports the same
-    // hash, so the peer gets its own back.
-    let own_proof = proof.map(|proof| KeyProof { proof, rules: key_proof.rules });
+    let own_proof = proof.map(|proof| KeyProof { proof });
     Ok(Verified { own_proof, ..Verified::default() })
 }
 
@@ -329,10 +326,8 @@ async fn welcome(context: &SessionContext, control: &mut Control, admitted: &Adm
         version: VERSION,
         node: context.node,
         name: context.name.clone(),
-        bundles: context.bundles(),
-        takes_reports: !is_member,
-        offers: Some(u16::try_from(offers.len()).unwrap_or(u16::MAX)),
-        takes_history: is_member,
+        raw_bytes_max: context.raw_bytes_max(),
+        offers: u16::try_from(offers.len()).unwrap_or(u16::MAX),
         revision: REVISION,
         is_renewal_due: admitted.verified.credentials.joined.as_ref().is_some_and(|joined| joined.is_renewal_due),
     });
@@ -347,8 +342,8 @@ async fn welcome(context: &SessionContext, control: &mut Control, admitted: &Adm
 
 /// A new edge is saved at once, so that a crash cannot take it off the list.
 async fn record_report(context: &SessionContext, admitted: &Admitted, Report { node, sent_ms }: Report) {
-    // This is how far the edge's clock is ahead of ours. A `sent_ms` of 0 means that the report has no time.
-    let offset_ms = (sent_ms > 0).then(|| sent_ms.wrapping_sub(unix_ms()).cast_signed());
+    // This is how far the edge's clock is ahead of ours.
+    let offset_ms = Some(sent_ms.wrapping_sub(unix_ms()).cast_signed());
     let id = admitted.hello.node.to_string();
     let fleet = context.telemetry.fleet();
     let is_new = !fleet.has_edge(&admitted.verified.name);

@@ -7,9 +7,9 @@
 //! A member that leaves the cluster sends its backlog in the same way, and also its *history*, the delivered records
 //! that it retains. A stream is *ahead* if it carries new frames while another stream carries the older backlog.
 //!
-//! A message goes from `inbox` through `unpacker` to `pending`, and then waits in `appended` for its sync. A *pack* or
-//! a *bundle* is several messages that are compressed together. A *gap* is a range of sequence numbers that the sender
-//! will not send. A frame stays pending while the WAL reports a slow disk. It is retried after each commit, for at most
+//! A message goes from `inbox` through `unpacker` to `pending`, and then waits in `appended` for its sync. A *pack* is
+//! several messages that are compressed together. A *gap* is a range of sequence numbers that the sender will not send.
+//! A frame stays pending while the WAL reports a slow disk. It is retried after each commit, for at most
 //! [`DISK_TIMEOUT`], and nothing is read meanwhile.
 
 use super::super::message_reader::{MessageReader, ReadFailure, ReceivedMessage};
@@ -193,7 +193,7 @@ pub(super) async fn run(
     receiver.finish(end).await;
 }
 
-/// An edge that can send packs starts with `Open`, and other senders with `Begin`. Returns `None` for anything else.
+/// A stream begins with `Open`, or with `Begin` if it has no packs. Returns `None` for anything else.
 async fn read_opening(context: &SessionContext, inbox: &mut MessageReader<RecvStream>) -> Option<Opening> {
     let Ok(Some(first)) = inbox.next().await else { return None };
     match (first.message, &context.listener) {
@@ -330,7 +330,7 @@ impl SignalReceiver {
         self.pending.is_none() && self.unsynced_bytes < UNSYNCED_MAX
     }
 
-    /// Appends the pending message, and then those of the open bundle or pack while there is room.
+    /// Appends the pending message, and then those of the open pack while there is room.
     async fn append_received(&mut self) -> Result<(), End> {
         self.append_pending().await?;
         while self.has_room() {
@@ -349,7 +349,6 @@ impl SignalReceiver {
             ReadFailure::Malformed(_) => End::Refused(refused(Reason::Malformed, RETRY_AFTER, why)),
             ReadFailure::TooLarge { message, .. } => {
                 let Message::Frame(Frame { seq: at, items, .. }) = *message else {
-                    // An oversized bundle is a protocol violation, because Welcome has announced the limit.
                     return End::Refused(refused(Reason::Malformed, RETRY_AFTER, why));
                 };
                 self.context.telemetry.refused(self.source, self.signal, "too_large", items.into());
@@ -358,7 +357,7 @@ impl SignalReceiver {
         }
     }
 
-    /// Opens a bundle or a pack. Any other message becomes the pending one.
+    /// Opens a pack. Any other message becomes the pending one.
     async fn take(&mut self, arrived: ReceivedMessage) -> Result<(), End> {
         match self.unpacker.take(arrived).map_err(|error| malformed(&error))? {
             Some(arrived) => self.make_pending(arrived).await,
@@ -366,7 +365,7 @@ impl SignalReceiver {
         }
     }
 
-    /// Returns the next message of the open bundle or pack.
+    /// Returns the next message of the open pack.
     async fn next_unpacked(&mut self) -> Result<Option<ReceivedMessage>, End> {
         match self.unpacker.next().await {
             Ok(unpacked) => Ok(unpacked),

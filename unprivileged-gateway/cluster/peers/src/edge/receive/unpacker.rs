@@ -3,12 +3,11 @@
 //! Invariant: a history, a decompressed pack and an assembled frame are all reserved in the memory budget before they
 //! are allocated. The histories of all streams take at most a quarter of it.
 //!
-//! A *bundle* or a *pack* is several messages that are compressed together. A pack may refer to the *history*, the end
-//! of the earlier packs of its stream. A frame that is too large for one pack arrives in *pieces*.
+//! A *pack* is several messages that are compressed together. It may refer to the *history*, the end of the
+//! earlier packs of its stream. A frame that is too large for one pack arrives in *pieces*.
 
-use super::super::bundle::BundleReader;
 use super::super::message_reader::{ReadFailure, ReceivedMessage};
-use super::super::pack::History;
+use super::super::pack::{History, PackReader, malformed};
 use super::partial_frames::PartialFile;
 use crate::wire::{Frame, Message, Partial, Piece};
 use bytes::Bytes;
@@ -74,12 +73,8 @@ struct Packs {
 #[derive(Default)]
 pub(super) struct Unpacker {
     packs: Option<Packs>,
-    /// The remaining messages of a bundle or a pack, with its permit.
-    opened: Option<(BundleReader, Option<Permit>)>,
-}
-
-fn malformed(what: &'static str) -> Malformed {
-    Malformed { part: "pack of the edge protocol", what, at: 0 }
+    /// The remaining messages of a pack, with its permit.
+    opened: Option<(PackReader, Option<Permit>)>,
 }
 
 async fn blocking<T: Send + 'static>(
@@ -117,18 +112,15 @@ impl Unpacker {
         self.opened.is_none()
     }
 
-    /// Opens a bundle or a pack, and returns any other message.
+    /// Opens a pack, and returns any other message.
     pub(super) fn take(&mut self, arrived: ReceivedMessage) -> Result<Option<ReceivedMessage>, Malformed> {
-        let reader = match (&arrived.message, &mut self.packs) {
-            (Message::Bundle(bundle), _) => BundleReader::new(*bundle, &arrived.payload)?,
-            (Message::Pack(pack), Some(packs)) => BundleReader(packs.history.decompress(*pack, &arrived.payload)?),
-            _ => return Ok(Some(arrived)),
-        };
+        let (Message::Pack(pack), Some(packs)) = (&arrived.message, &mut self.packs) else { return Ok(Some(arrived)) };
+        let reader = PackReader(packs.history.decompress(*pack, &arrived.payload)?);
         self.opened = Some((reader, arrived.permit));
         Ok(None)
     }
 
-    /// Returns the next frame or gap of the open bundle or pack, or `None` after the last.
+    /// Returns the next frame or gap of the open pack, or `None` after the last.
     pub(super) async fn next(&mut self) -> Result<Option<ReceivedMessage>, UnpackFailure> {
         while let Some((reader, _)) = &mut self.opened {
             let Some((message, payload)) = reader.next()? else { break };

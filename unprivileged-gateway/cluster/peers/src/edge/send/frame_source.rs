@@ -76,7 +76,7 @@ impl FrameSource {
     }
 
     /// Whether the lines of files get labels here that the core does not know.
-    pub(super) fn has_labels(&self) -> bool {
+    fn has_labels(&self) -> bool {
         self.signal == Signal::Logs
             && (!self.files.pods.is_empty() || self.files.files.values().any(|it| !it.is_empty()))
     }

@@ -1,16 +1,12 @@
 //! The frames of one stream that are queued, or sent and not yet acknowledged.
 //!
-//! Frames go into packs ([`Packer`]) if the core accepts those, and else into bundles on a slow path
-//! ([`InFlight::update_path`]). On such a path only enough is queued to keep the connection busy. The congestion window
-//! reveals it after some round trips.
+//! Frames go into packs ([`Packer`]), which compress several of them together. A path is *narrow* once the congestion
+//! window has shown it to be slow ([`InFlight::update_path`]). Every frame is then packed, and only enough is queued to
+//! keep the connection busy. A *gap* tells the core that a range of sequence numbers has no frames for it.
 //!
-//! Packs and bundles both compress several frames together; bundles are the older format. A *gap* tells the core that a
-//! range of sequence numbers has no frames for it. A path is *narrow* once it has proved to be slow.
-//!
-//! A frame first waits in `in_pack` or `in_bundle`, unless it is sent alone. Its bytes then go to `queue` until the
-//! connection takes them, and an entry stays in `unacked` until the core acknowledges it.
+//! A frame first waits in `in_pack`, unless it is sent alone. Its bytes then go to `queue` until the connection takes
+//! them, and an entry stays in `unacked` until the core acknowledges it.
 
-use super::super::bundle::BundleBuilder;
 use super::packer::Packer;
 use crate::wire::{Begin, Cause, Frame as FrameMessage, Gap, Message};
 use bytes::Bytes;
@@ -18,7 +14,6 @@ use model::signal::Signal;
 use quinn::PathStats;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
-use store::frame_codec;
 use store::{Coverage, CursorStep, Outcome};
 use telemetry::{Request, now_ns};
 use wal::{Epoch, Frame};
@@ -27,7 +22,7 @@ use wal::{Epoch, Frame};
 const QUEUE_MAX: u64 = 512 << 10;
 /// The maximum number of frames in flight, whatever their size.
 const UNACKED_FRAMES_MAX: usize = 16 << 10;
-/// Below this many bytes per second (100 Mbit/s), bundling saves more time than it costs in CPU.
+/// Below this many bytes per second (100 Mbit/s), packing saves more time than it costs in CPU.
 const NARROW_BYTES_PER_S: f64 = 12.5e6;
 /// After this many round trips with queued data, the congestion window has grown if it can.
 const ROUNDS: u32 = 8;
@@ -85,7 +80,7 @@ struct PackEntry {
 
 pub(super) struct InFlight {
     pub(super) epoch: Epoch,
-    /// The number after the last one that was queued or added to `bundle_builder`.
+    /// The number after the last one that was queued or added to the open pack.
     pub(super) next: u64,
     pub(super) queue: VecDeque<Bytes>,
     /// The total bytes that were queued, written to the connection and acknowledged.
@@ -106,14 +101,10 @@ pub(super) struct InFlight {
     in_pack: Vec<PackEntry>,
     /// The size of the finished packs that is not yet counted with a frame.
     uncounted_bytes: u64,
-    /// This is set while data waits for a slow path to a core that accepts bundles.
-    bundle_builder: Option<BundleBuilder>,
-    /// The frames in the open bundle, each with the number of records that were removed from it.
-    in_bundle: Vec<(Frame, u64)>,
     /// Reading pauses when this many bytes are unacknowledged.
     unacked_bytes_max: u64,
-    /// The number of records sent in packs and bundles since the last report.
-    pub(super) bundled: u64,
+    /// The number of records sent in packs since the last report.
+    pub(super) packed: u64,
 }
 
 /// An estimate of the path's capacity.
@@ -160,10 +151,8 @@ impl InFlight {
             is_metered: false,
             in_pack: Vec::new(),
             uncounted_bytes: 0,
-            bundle_builder: None,
-            in_bundle: Vec::new(),
             unacked_bytes_max: u64::MAX,
-            bundled: 0,
+            packed: 0,
         }
     }
 
@@ -188,14 +177,11 @@ impl InFlight {
         self.unacked.is_empty() && self.queue.is_empty()
     }
 
-    /// Updates the path estimate before `more` bytes are queued. `bundles` is the maximum size of a bundle, or 0 if the
-    /// core accepts none.
-    pub(super) fn update_path(&mut self, path: &PathStats, more: u64, bundles: usize, now: Instant) {
+    /// Updates the path estimate before `more` bytes are queued.
+    pub(super) fn update_path(&mut self, path: &PathStats, more: u64, now: Instant) {
         let waits = self.queued - self.acked + more > 2 * path.cwnd;
         let is_small = self.capacity.update_path(path, waits, now);
-        let should_bundle = bundles > 0 && self.packer.is_none() && waits && self.capacity.is_narrow;
-        self.bundle_builder = if should_bundle { Some(BundleBuilder::new(bundles)) } else { None };
-        // This limit is enough for a core with a slow disk. Frames that are held back can be bundled with later ones.
+        // This limit is enough for a core with a slow disk. Frames that are held back can be packed with later ones.
         self.unacked_bytes_max = if is_small { QUEUE_MAX + 8 * path.cwnd } else { u64::MAX };
     }
 
@@ -207,8 +193,6 @@ impl InFlight {
         self.next = frame.seq + 1;
         if let Some(messages) = self.messages_to_pack(&frame) {
             self.pack_frame(&frame, messages, unwanted).await;
-        } else if let Some(raw) = self.payload_to_bundle(&frame) {
-            self.bundle_frame(frame, &raw, unwanted);
         } else {
             self.flush();
             self.send_single(frame, unwanted);
@@ -235,38 +219,22 @@ impl InFlight {
                 tokio::task::yield_now().await;
             }
         }
-        self.bundled += u64::from(frame.items);
+        self.packed += u64::from(frame.items);
         let records = Records { unwanted, ..Records::new(Outcome::Sent, frame.items.into()) };
         self.in_pack.push(PackEntry { end: self.next, appended_at: frame.appended_at, records });
     }
 
-    /// Returns the uncompressed payload of a frame, or `None` if it is not to be bundled.
-    fn payload_to_bundle(&self, frame: &Frame) -> Option<Bytes> {
-        let builder = self.bundle_builder.as_ref()?;
-        let raw = frame_codec::payload(frame.codec, frame.raw_len, &frame.payload).ok()?;
-        if builder.fits(raw.len()) { Some(raw) } else { None }
-    }
-
-    fn bundle_frame(&mut self, frame: Frame, raw: &[u8], unwanted: u64) {
-        if self.bundle_builder.as_ref().is_some_and(|builder| builder.is_full_for(raw.len())) {
-            self.flush();
-        }
-        if let Some(builder) = &mut self.bundle_builder {
-            builder.add(frame_header(&frame), raw);
-        }
-        self.in_bundle.push((frame, unwanted));
-    }
-
     fn pack(&mut self, message: &Message, payload: &[u8]) {
         if self.packer.as_ref().is_some_and(|packer| packer.is_full_for(payload)) {
-            self.flush_pack();
+            self.flush();
         }
         if let Some(packer) = &mut self.packer {
             packer.add(message, payload);
         }
     }
 
-    fn flush_pack(&mut self) {
+    /// Queues the open pack.
+    pub(super) fn flush(&mut self) {
         let Some(pack) = self.packer.as_mut().and_then(Packer::finish) else { return };
         self.uncounted_bytes += pack.len() as u64;
         self.put(pack);
@@ -280,40 +248,6 @@ impl InFlight {
         }
     }
 
-    /// Queues the open pack or bundle.
-    pub(super) fn flush(&mut self) {
-        self.flush_pack();
-        self.flush_bundle();
-    }
-
-    /// Queues the open bundle, or its frames one by one if that needs fewer bytes.
-    fn flush_bundle(&mut self) {
-        let frames = std::mem::take(&mut self.in_bundle);
-        if frames.is_empty() {
-            return;
-        }
-        let Some(bundle_builder) = &mut self.bundle_builder else { return };
-        let unbundled_bytes = frames.iter().map(|(frame, _)| frame.payload.len()).sum();
-        let Some((bundle, compressed)) = bundle_builder.compress(unbundled_bytes) else {
-            for (frame, unwanted) in frames {
-                self.send_single(frame, unwanted);
-            }
-            return;
-        };
-
-        let mut bytes = compressed.len() as u64;
-        self.put(Message::Bundle(bundle).bytes(compressed.len()).into());
-        self.put(compressed);
-        for (frame, unwanted) in frames {
-            self.bundled += u64::from(frame.items);
-            // The bundle's bytes are counted with its first frame.
-            let bytes = std::mem::take(&mut bytes);
-            let records = Records { outcome: Outcome::Sent, items: frame.items.into(), bytes, unwanted };
-            self.track_until_ack(frame.seq + 1, frame.appended_at, records);
-        }
-    }
-
-    /// Queues a frame unbundled.
     fn send_single(&mut self, frame: Frame, unwanted: u64) {
         let bytes = frame.payload.len();
         self.put(Message::Frame(frame_header(&frame)).bytes(bytes).into());
@@ -466,18 +400,5 @@ mod tests {
         drop(queueing);
 
         assert_eq!((pauses, in_flight.queue.len()), (5, 5));
-    }
-
-    #[test]
-    fn bundles_are_used_only_with_a_backlog_and_if_the_core_accepts_them() {
-        let mut in_flight = InFlight::new(&Begin { signal: 0, epoch: Epoch::default(), first: 1, next: 1, last: 9 });
-        let begun = Instant::now();
-        let mut packs = |ms, more, bundles| {
-            in_flight.update_path(&path(20_000, 50), more, bundles, begun + Duration::from_millis(ms));
-            in_flight.bundle_builder.is_some()
-        };
-        assert!(!packs(0, 1 << 20, 1 << 20), "the path is not yet known to be narrow");
-        let later = [(1 << 20, 1 << 20), (1 << 20, 0), (30_000, 1 << 20)];
-        assert_eq!(later.map(|(more, bundles)| packs(1_000, more, bundles)), [true, false, false]);
     }
 }

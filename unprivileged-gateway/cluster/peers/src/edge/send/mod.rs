@@ -37,7 +37,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use store::Store;
-use store::destination_config::KIND;
 use store::reader::file_lines;
 use store::reader::rate_limit::RateLimit;
 use store::reader::router::Router;
@@ -77,7 +76,7 @@ impl EdgeSettings {
         config.send.edge.iter().map(|(name, to)| {
             let needs_labels = to.signals.contains(&Signal::Logs);
             EdgeSettings {
-                recipient: Recipient::new(config, &DestinationId::new(KIND, name)),
+                recipient: Recipient::new(config, &DestinationId::new(config::DestinationKind::Edge.name(), name)),
                 to: to.clone(),
                 node: config.node.name.clone(),
                 files: if needs_labels { file_lines::labels(config) } else { Arc::default() },
@@ -247,17 +246,13 @@ impl EdgeSender {
         let moved = self.core.replace(core.node).is_some_and(|before| before != core.node);
         let (destination, over_tcp) = (&self.id, is_tunnel);
         tracing::info!(%destination, core = core.name, node = %core.node, moved, over_tcp, "connected to a core");
-        // Revision 0 of the protocol has neither these labels nor packs.
-        if core.revision == 0 && self.senders.iter().any(SignalSender::has_labels) {
-            tracing::warn!(%destination, "the core is too old to get the `labels` of files and pods; upgrade it");
-        }
 
         let counters = self.telemetry.edges();
         if moved {
             counters.moved(self.id.as_str());
         }
         let is_metered = self.is_metered || is_tunnel;
-        let abilities = CoreAbilities { bundles: core.bundles as usize, takes_packs: core.revision > 0, is_metered };
+        let abilities = CoreAbilities { raw_bytes_max: core.raw_bytes_max as usize, is_metered };
         for sender in &mut self.senders {
             let unacknowledged_records = sender.welcomed(abilities);
             if moved {

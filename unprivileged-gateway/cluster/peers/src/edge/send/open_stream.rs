@@ -80,9 +80,8 @@ pub(super) struct StreamContext {
 /// What the current connection allows.
 #[derive(Clone, Copy, Default)]
 pub(super) struct CoreAbilities {
-    /// The maximum size of a bundle in bytes, or 0 if the core accepts none.
-    pub(super) bundles: usize,
-    pub(super) takes_packs: bool,
+    /// See [`crate::wire::Welcome::raw_bytes_max`].
+    pub(super) raw_bytes_max: usize,
     /// Whether every frame is to be packed, whatever that costs.
     pub(super) is_metered: bool,
 }
@@ -137,14 +136,12 @@ impl<'a> OpenStream<'a> {
             has_reported_idle: false,
             turn: None,
         };
-        if !context.core.takes_packs {
-            stream.in_flight.put(Message::Begin(open.begin).bytes(0).into());
-            return Ok((stream, Vec::new()));
-        }
-
         stream.in_flight.put(Message::Open(open).bytes(0).into());
         let ready = stream.wait_for_ready().await?;
-        stream.in_flight.pack_with(Packer::new(&ready, context.core.bundles), context.core.is_metered);
+        let CoreAbilities { raw_bytes_max, is_metered } = context.core;
+        if raw_bytes_max > 0 {
+            stream.in_flight.pack_with(Packer::new(&ready, raw_bytes_max), is_metered);
+        }
         Ok((stream, ready.held))
     }
 

@@ -66,10 +66,7 @@ impl Overtaking {
 
     /// Never returns. A lost connection is noticed by the backlog's stream, whose owner then drops this future.
     pub(super) async fn run(&self, source: &Arc<FrameSource>, context: &StreamContext, link: &dyn Link, epoch: Epoch) {
-        let window = match self.window {
-            Some(window) if context.core.takes_packs => window,
-            _ => return std::future::pending().await,
-        };
+        let Some(window) = self.window else { return std::future::pending().await };
 
         let mut rounds = context.rounds.clone();
         loop {

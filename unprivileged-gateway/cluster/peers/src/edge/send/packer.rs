@@ -4,7 +4,7 @@
 //! as they are stored, because compressing them would cost more than it saves.
 
 use super::super::pack::History;
-use crate::wire::{self, Bundle, Message, PACK_BYTES_MAX, Partial, Piece, Ready};
+use crate::wire::{self, Message, PACK_BYTES_MAX, Pack, Partial, Piece, Ready};
 use bytes::Bytes;
 use std::time::Instant;
 use store::frame_codec;
@@ -103,7 +103,7 @@ impl Packer {
         }
         let compressed = self.history.compress(&content, ZSTD_LEVEL).expect("zstd fails only without memory");
 
-        let header = Message::Pack(Bundle { content: content.len() as u32 }).bytes(compressed.len());
+        let header = Message::Pack(Pack { content: content.len() as u32 }).bytes(compressed.len());
         Some([header, compressed].concat().into())
     }
 }

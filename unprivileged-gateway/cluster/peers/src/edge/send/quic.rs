@@ -10,9 +10,7 @@ use crate::edge::message_reader::MessageReader;
 use crate::join::{CORE_NAME, NewKey, Token};
 use crate::query::{self, Queries, Signals};
 use crate::transport::{self, KEEP_ALIVE, KEEP_ALIVE_MAX};
-use crate::wire::{
-    ALPN, GoAway, Hello, Message, Permission, QueryOffer, REVISION_OF_PROBLEMS, Refused, Report, VERSION, Welcome,
-};
+use crate::wire::{ALPN, GoAway, Hello, Message, Permission, QueryOffer, REVISION, Refused, Report, VERSION, Welcome};
 use api::{NODE_REPORT_INTERVAL, NodeReport};
 use bytes::Bytes;
 use config::MAX_DELAY_DEFAULT;
@@ -55,14 +53,7 @@ impl Transport for Quic {
 
         let dialer = Dialer::new(destination, ends.to.clone(), ends.node, self.telemetry.clone());
         let services = self.clone();
-        Ok(Box::new(QuicConnector {
-            ends,
-            dialer,
-            services,
-            has_old_core: false,
-            replacement: None,
-            certificate: None,
-        }))
+        Ok(Box::new(QuicConnector { ends, dialer, services, replacement: None, certificate: None }))
     }
 }
 
@@ -70,8 +61,6 @@ struct QuicConnector {
     ends: Ends,
     dialer: Dialer,
     services: Quic,
-    /// Whether the last core ends a connection after 10 s of silence, whatever the edge asks for.
-    has_old_core: bool,
     /// The connection over UDP that has replaced one over TCP.
     replacement: Option<CoreConnection>,
     /// The certificate that joining had given the edge at its last attempt to connect.
@@ -118,18 +107,8 @@ impl Connector for QuicConnector {
 }
 
 impl QuicConnector {
-    async fn connect_anew(&mut self) -> Result<CoreConnection, ConnectFailure> {
+    async fn connect_anew(&self) -> Result<CoreConnection, ConnectFailure> {
         self.join_with_token_file().await?;
-
-        let keep_alive_in_use = self.keep_alive();
-        let accepted = self.introduce(self.dialer.paths()).await?;
-        self.has_old_core = accepted.core.revision == 0;
-        if self.keep_alive() >= keep_alive_in_use {
-            return Ok(accepted);
-        }
-
-        // This old core needs more frequent keep-alives, and their interval cannot change within a connection.
-        accepted.dialed.finish().await;
         self.introduce(self.dialer.paths()).await
     }
 
@@ -166,8 +145,7 @@ impl QuicConnector {
     }
 
     fn keep_alive(&self) -> Duration {
-        let longest = if self.has_old_core { KEEP_ALIVE } else { KEEP_ALIVE_MAX };
-        (self.ends.max_delay * 5 / 2).clamp(KEEP_ALIVE, longest)
+        (self.ends.max_delay * 5 / 2).clamp(KEEP_ALIVE, KEEP_ALIVE_MAX)
     }
 
     /// Connects, sends Hello, and waits for Welcome.
@@ -186,6 +164,9 @@ impl QuicConnector {
         let hello = Hello { version: VERSION, node: *node, epoch: *epoch, name: node_name.clone(), queries };
         let failed = |why: &str| format!("core {host} ({}): {why}", dialed.connection.remote_address());
         match dialed.greet(&Message::Hello(hello)).await.map_err(|why| failed(&why))? {
+            (Message::Welcome(core), _) if core.revision < REVISION => {
+                Err(failed("it is older than version 0.7.0; upgrade it").into())
+            }
             (Message::Welcome(core), control) => Ok(CoreConnection { dialed, control, core }),
             (Message::Refused(Refused { after_ms, why, .. }), _) => Err(ConnectFailure {
                 why: format!("core {host} refused the connection: {why}"),
@@ -216,7 +197,7 @@ impl QuicConnector {
         let reports = async {
             tokio::select! {
                 _ = connection.closed() => {}
-                () = self.send_reports(&mut out, core.revision), if core.takes_reports && is_first => {}
+                () = self.send_reports(&mut out), if is_first => {}
             }
         };
         // Without the permission, the limits of the connection do not let the core open a stream.
@@ -306,10 +287,8 @@ impl QuicConnector {
     }
 
     /// Sends node reports until the stream fails.
-    async fn send_reports(&self, out: &mut SendStream, revision: u8) {
-        // An old core calls an edge silent after 35 s.
-        let max_delay = if self.has_old_core { MAX_DELAY_DEFAULT } else { self.ends.max_delay };
-        let interval = NODE_REPORT_INTERVAL.max(6 * max_delay);
+    async fn send_reports(&self, out: &mut SendStream) {
+        let interval = NODE_REPORT_INTERVAL.max(6 * self.ends.max_delay);
         // The delay that the operator allows is no backlog.
         let allowed_ms = self.ends.max_delay.saturating_sub(MAX_DELAY_DEFAULT).as_millis() as u64;
 
@@ -317,8 +296,7 @@ impl QuicConnector {
         loop {
             if let Some(own) = self.services.telemetry.fleet().own() {
                 let lag_ms = own.lag_ms.saturating_sub(allowed_ms);
-                let problems = own.problems.filter(|_| revision >= REVISION_OF_PROBLEMS);
-                let node = NodeReport { lag_ms, interval_ms: interval.as_millis() as u64, problems, ..own };
+                let node = NodeReport { lag_ms, interval_ms: interval.as_millis() as u64, ..own };
                 let report = Message::Report(Report { node, sent_ms: telemetry::unix_ms() });
                 if out.write_all(&report.bytes(0)).await.is_err() {
                     return;

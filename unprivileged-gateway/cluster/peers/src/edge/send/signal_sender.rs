@@ -138,10 +138,6 @@ impl SignalSender {
         self.source.signal
     }
 
-    pub(super) fn has_labels(&self) -> bool {
-        self.source.has_labels()
-    }
-
     fn failed(&self, why: &str, pause: Duration) {
         self.ledger.failed(why.to_owned(), pause);
     }
@@ -166,12 +162,8 @@ impl SignalSender {
 
     /// Records that a core has accepted the connection. Returns the number of records that were in flight on the
     /// previous connection.
-    pub(super) fn welcomed(&mut self, mut core: CoreAbilities) -> u64 {
+    pub(super) fn welcomed(&mut self, core: CoreAbilities) -> u64 {
         self.ledger.succeeded();
-        // Profiles are already compressed, so turn bundles off with a maximum size of 0.
-        if self.signal() == Signal::Profiles && !core.takes_packs {
-            core.bundles = 0;
-        }
         self.context.core = core;
         self.retries.get_mut().outage = None;
         std::mem::take(&mut self.retries.get_mut().under_way)
@@ -377,7 +369,7 @@ impl SignalSender {
         }
 
         if reason == Reason::Malformed {
-            // A core that cannot read a pack or a bundle may still be able to read single frames.
+            // A core that cannot read a pack may still be able to read single frames.
             self.context.core = CoreAbilities::default();
             // Everything before the unreadable frame is acknowledged by now. A frame that fails repeatedly is the
             // cause.
@@ -405,7 +397,7 @@ impl SignalSender {
     async fn enqueue(&self, in_flight: &mut InFlight, batch: ReadBatch, link: &dyn Link) -> Result<(), End> {
         if !batch.frames.is_empty() {
             let more = batch.frames.iter().map(|frame| frame.payload.len() as u64).sum();
-            in_flight.update_path(&link.path(), more, self.context.core.bundles, telemetry::now());
+            in_flight.update_path(&link.path(), more, telemetry::now());
         }
 
         for gap in batch.skipped {
@@ -421,8 +413,8 @@ impl SignalSender {
 
         in_flight.flush();
         self.overtaking.note_backlog(self.cursor(), in_flight.next);
-        if in_flight.bundled > 0 {
-            let records = std::mem::take(&mut in_flight.bundled);
+        if in_flight.packed > 0 {
+            let records = std::mem::take(&mut in_flight.packed);
             self.telemetry.edges().bundled(self.source.id.as_str(), self.signal(), records);
         }
         Ok(())

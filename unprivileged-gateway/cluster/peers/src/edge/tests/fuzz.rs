@@ -5,7 +5,7 @@ mod edge_protocol;
 #[path = "../../../../../tests/fuzz/bodies/smoke.rs"]
 mod smoke;
 
-use super::super::bundle;
+use super::super::pack;
 use crate::wire;
 use wal::{Codec, Epoch, NodeId};
 use wire::{
@@ -23,11 +23,9 @@ fn arbitrary_stream() {
             version: 1,
             node,
             name: String::new(),
-            bundles: 9,
-            takes_reports: true,
-            takes_history: true,
-            offers: None,
-            revision: 1,
+            raw_bytes_max: 9,
+            offers: 2,
+            revision: 2,
             is_renewal_due: true,
         }),
         Message::Begin(Begin { signal: 2, epoch, first: 5, next: 6, last: 9 }),
@@ -35,7 +33,7 @@ fn arbitrary_stream() {
         Message::Durable(Ack { upto: 8 }),
         Message::Refused(Refused { reason: Reason::Full, after_ms: 1_000, at: 9, why: "no room".into() }),
         Message::Leaving(GoAway::Draining),
-        Message::KeyProof(KeyProof { proof: [3; 32], rules: 8 }),
+        Message::KeyProof(KeyProof { proof: [3; 32] }),
         Message::Waiting(PendingDestination { id: "loki/logs".into(), last: true }),
         Message::Held(StoredUpTo { signal: 3, upto: 78 }),
         Message::Remains(UndeliveredRest { records: 5, bytes: 6, life: 7 }),
@@ -43,15 +41,12 @@ fn arbitrary_stream() {
     let frame = Message::Frame(Frame { seq: 7, items: 1, raw_len: 9, codec: Codec::Lz4, hops: 2, done: 5 });
     let mut seeds: Vec<Vec<u8>> = reported.iter().map(|message| message.bytes(0)).collect();
     seeds.push([frame.bytes(6), b"letter".to_vec()].concat());
-    let mut bundle_builder = bundle::BundleBuilder::new(1 << 20);
-    for seq in 1..4 {
-        bundle_builder.add(
-            Frame { seq, items: 1, raw_len: 0, codec: Codec::Lz4, hops: 0, done: 0 },
-            b"letter, and letter, and letter",
-        );
-    }
-    let (reported, compressed) = bundle_builder.compress(usize::MAX).expect("the compression ratio is acceptable");
-    seeds.push([&Message::Bundle(reported).bytes(compressed.len()), &compressed[..]].concat());
+    let packed = Message::Frame(Frame { seq: 1, items: 1, raw_len: 6, codec: Codec::Lz4, hops: 0, done: 0 });
+    let content = [packed.bytes(6), b"letter".to_vec()].concat().repeat(3);
+    let compressed = pack::History::new(0).compress(&content, 1).expect("zstd has memory");
+    seeds.push(
+        [Message::Pack(wire::Pack { content: content.len() as u32 }).bytes(compressed.len()), compressed].concat(),
+    );
     seeds.push(seeds.concat());
     smoke::run_case(&seeds, edge_protocol::messages);
 }

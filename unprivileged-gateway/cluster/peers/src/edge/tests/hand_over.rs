@@ -7,8 +7,6 @@ use crate::cluster_auth::ClusterAuth;
 use crate::orphans::OrphanedLogs;
 use crate::wire;
 use ::cluster::HandOverOutcome;
-use arc_swap::ArcSwap;
-use std::sync::Arc;
 use store::QuarantineItem;
 use wal::DestinationId;
 
@@ -23,9 +21,8 @@ impl TestSetup {
         std::fs::write(&file, key).expect("the key is written");
         let cluster = format!("cluster: {{ listen: '127.0.0.1:0', key_file: '{}' }}\n", file.display());
         let member = self.open(name, &format!("receive: {{ otlp: {{}} }}\n{cluster}{sends}"));
-        let cluster_auth = ClusterAuth::open(Arc::new(ArcSwap::from_pointee(member.config.clone())))
-            .expect("the key is readable")
-            .expect("clustering is enabled");
+        let cluster_auth =
+            ClusterAuth::open(&member.config).expect("the key is readable").expect("clustering is enabled");
         (member, cluster_auth)
     }
 }

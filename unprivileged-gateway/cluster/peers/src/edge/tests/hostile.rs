@@ -106,9 +106,10 @@ fn frame(seq: u64, hops: u8) -> Vec<u8> {
 }
 
 /// Sends Welcome to an edge that a fake core has accepted. Keep the returned stream open.
-pub(super) async fn welcome(edge: &Connection, bundles: u32) -> SendStream {
+pub(super) async fn welcome(edge: &Connection, raw_bytes_max: u32) -> SendStream {
     let (mut control, _hello) = edge.accept_bi().await.expect("the edge opens the control stream");
-    let welcome = Welcome { version: wire::VERSION, node: NODE, name: "played".into(), bundles, ..Welcome::default() };
+    let welcome =
+        Welcome { version: wire::VERSION, node: NODE, raw_bytes_max, revision: wire::REVISION, ..Welcome::default() };
     control.write_all(&Message::Welcome(welcome).bytes(0)).await.expect("the write succeeds");
     control
 }
@@ -235,6 +236,7 @@ async fn an_acknowledgement_of_unsent_frames_is_rejected() {
             let _control = welcome(&connection, 0).await;
             let Ok((mut out, from)) = connection.accept_bi().await else { continue };
             let mut inbox = MessageReader::new(from, Some(Budget::new(1 << 20)));
+            let _ = out.write_all(&Message::Ready(wire::Ready::default()).bytes(0)).await;
             while let Ok(Some(arrived)) = inbox.next().await {
                 if let Message::Frame(frame_header) = arrived.message {
                     let _ = out.write_all(&Message::Durable(Ack { upto: frame_header.seq + 2 }).bytes(0)).await;

@@ -1,7 +1,8 @@
 //! Tests that records beyond `max_age` are dropped and counted with or without a core, and that younger ones arrive.
 
 use super::*;
-use store::{DropRule, MAX_AGE};
+use model::drop_rule::DropRule;
+use store::Floor;
 use wal::{DestinationId, NewFrame};
 
 /// Stores a frame of `items` records that was received now. Those of [`Gateway::offer`] were received in 1970.
@@ -31,7 +32,7 @@ async fn a_restarted_edge_sends_only_the_records_within_max_age() {
     let threads = edge.send();
     eventually_async("the backlog is empty", TIMEOUT, || edge.ledger(Signal::Logs).waiting.records == 0).await;
     let ledger = edge.ledger(Signal::Logs);
-    assert_eq!((ledger.accepted, ledger.sent, ledger.dropped.get(MAX_AGE)), (36, 10, Some(&6)));
+    assert_eq!((ledger.accepted, ledger.sent, ledger.dropped.get(DropRule::MaxAge.name())), (36, 10, Some(&6)));
     assert_eq!(ledger.unwanted, 20, "another member has delivered them");
     assert_eq!(core.frames(Signal::Logs).iter().map(|frame| frame.items).collect::<Vec<_>>(), [10]);
     edge.end(threads).await;
@@ -50,10 +51,12 @@ async fn records_expire_while_no_core_responds() {
     }
     let ledgers = edge.storage.store.log(Signal::Logs).expect("logs have a WAL").ledgers();
     for ledger in ledgers.values() {
-        ledger.drop_below(3, DropRule::MaxAge);
+        ledger.drop_below(3, Floor::MaxAge);
     }
-    eventually_async("two frames are dropped", TIMEOUT, || edge.ledger(Signal::Logs).dropped.get(MAX_AGE) == Some(&3))
-        .await;
+    eventually_async("two frames are dropped", TIMEOUT, || {
+        edge.ledger(Signal::Logs).dropped.get(DropRule::MaxAge.name()) == Some(&3)
+    })
+    .await;
     assert_eq!(edge.ledger(Signal::Logs).waiting.records, 3);
     edge.end(threads).await;
 }

@@ -4,7 +4,7 @@ use super::exactly_once::comparable;
 use super::hostile::{responses, start};
 use super::*;
 use crate::edge::pack::History;
-use crate::wire::{Bundle, Frame as FrameMessage, Message, PACK_BYTES_MAX, Partial, Piece, Reason};
+use crate::wire::{Frame as FrameMessage, Message, PACK_BYTES_MAX, Pack, Partial, Piece, Reason};
 use std::sync::atomic::Ordering::Relaxed;
 use wal::{Codec, NewFrame};
 
@@ -135,7 +135,7 @@ async fn packs_cannot_make_the_core_exceed_its_budget() {
     let foreign = scenario.connect_raw(&scenario.pair("mine"), address, start(1)).await;
     let pack = |content: &[u8], declared: usize| {
         let compressed = History::new(0).compress(content, 1).unwrap();
-        [Message::Pack(Bundle { content: declared as u32 }).bytes(compressed.len()), compressed].concat()
+        [Message::Pack(Pack { content: declared as u32 }).bytes(compressed.len()), compressed].concat()
     };
     let piece = |total| {
         let frame = FrameMessage { seq: 7, items: 1, raw_len: total, codec: Codec::Raw, hops: 0, done: 0 };

@@ -1,10 +1,10 @@
-//! Tests that frames are bundled on a slow, lossy path and arrive unchanged.
+//! Tests that frames are packed on a slow, lossy path and arrive unchanged.
 
 use super::super::message_reader::MessageReader;
 use super::exactly_once::comparable;
 use super::hostile::{responses, start, welcome};
 use super::*;
-use crate::wire::{Ack, Bundle, Frame as FrameMessage, Message, Reason, Refused};
+use crate::wire::{Ack, Frame as FrameMessage, Message, Pack, Ready, Reason, Refused};
 use tokio::net::UdpSocket;
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep_until;
@@ -60,13 +60,13 @@ fn forward(
     });
 }
 
-/// Returns the same random bytes for every request, so that they compress only within a bundle.
+/// Returns the same random bytes for every request, so that they compress only within a pack.
 fn noise() -> Vec<u8> {
     (0..1_000u32).flat_map(|i| xxhash_rust::xxh3::xxh3_64(&i.to_le_bytes()).to_le_bytes()).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn frames_are_bundled_on_a_narrow_path_and_arrive_unchanged() {
+async fn frames_are_packed_on_a_narrow_path_and_arrive_unchanged() {
     let scenario = TestSetup::new();
     let (core, address, listening) = scenario.core(0);
     let edge = scenario.edge("edge", lossy_path(address).await);
@@ -85,15 +85,15 @@ async fn frames_are_bundled_on_a_narrow_path_and_arrive_unchanged() {
     assert_eq!(comparable(&there), comparable(&here));
     assert!([Codec::Raw, Codec::Lz4].iter().all(|codec| there.iter().any(|f| f.codec == *codec)));
     let ledger = edge.ledger(Signal::Logs);
-    let bundled = edge.telemetry.edges().bundled_by("edge/core", Signal::Logs);
-    assert!(ledger.sent == 20_100 && bundled > 0, "{bundled} of {} records were bundled", ledger.sent);
+    let packed = edge.telemetry.edges().bundled_by("edge/core", Signal::Logs);
+    assert!(ledger.sent == 20_100 && packed > 0, "{packed} of {} records were packed", ledger.sent);
     edge.end(threads).await;
     core.end(Vec::new()).await;
     listening.await.expect("the listener stops cleanly");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_arbitrary_bundle_is_accepted_up_to_its_first_error() {
+async fn an_arbitrary_pack_is_accepted_up_to_its_first_error() {
     let scenario = TestSetup::new();
     let (core, address, _listening) = scenario.core(0);
     let foreign = scenario.connect_raw(&scenario.pair("mine"), address, start(1)).await;
@@ -104,21 +104,21 @@ async fn an_arbitrary_bundle_is_accepted_up_to_its_first_error() {
             FrameMessage { seq, items: 1, raw_len: payload.len() as u32, codec: Codec::Lz4, hops: 0, done: 0 };
         [Message::Frame(frame_header).bytes(payload.len()), payload].concat()
     };
-    let bundle = |content: &[u8], reports: usize| {
+    let pack = |content: &[u8], reports: usize| {
         let compressed = zstd::bulk::compress(content, 1).expect("compression succeeds");
-        [Message::Bundle(Bundle { content: reports as u32 }).bytes(compressed.len()), compressed].concat()
+        [Message::Pack(Pack { content: reports as u32 }).bytes(compressed.len()), compressed].concat()
     };
     let good = [frame(7), frame(8)].concat();
     let jump = [frame(9), frame(11)].concat();
     let cut = frame(10);
     let cases = [
-        (7, bundle(&good, good.len()), 9, None),
-        (9, bundle(&jump, jump.len()), 10, Some(Reason::Order)),
-        (10, bundle(&cut, cut.len() - 1), 10, Some(Reason::Malformed)),
-        (10, bundle(&cut[..cut.len() - 1], cut.len() - 1), 10, Some(Reason::Malformed)),
+        (7, pack(&good, good.len()), 9, None),
+        (9, pack(&jump, jump.len()), 10, Some(Reason::Order)),
+        (10, pack(&cut, cut.len() - 1), 10, Some(Reason::Malformed)),
+        (10, pack(&cut[..cut.len() - 1], cut.len() - 1), 10, Some(Reason::Malformed)),
     ];
     for (next, bytes, held, wrong) in cases {
-        let (mut out, inbox): (_, MessageReader<_>) = foreign.stream(start(1), next).await;
+        let (mut out, inbox): (_, MessageReader<_>) = foreign.stream_of_packs(start(1), next).await;
         out.write_all(&bytes).await.expect("the write succeeds");
         out.finish().expect("the stream is open");
         let reported = responses(inbox).await;
@@ -139,26 +139,27 @@ async fn an_arbitrary_bundle_is_accepted_up_to_its_first_error() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn a_core_that_cannot_read_a_bundle_gets_frames_one_by_one() {
+async fn a_core_that_cannot_read_a_pack_gets_frames_one_by_one() {
     let scenario = TestSetup::new();
-    let fake = scenario.fake("old");
+    let fake = scenario.fake("faulty");
     let edge = scenario.edge("edge", lossy_path(fake.local_addr().expect("the socket has an address")).await);
-    // These frames are enough for many more bundles after the first one.
+    // These frames are enough for many more packs after the first one.
     for _ in 0..400 {
         edge.offer(Signal::Logs, 1, noise()).await;
     }
     let core = tokio::spawn(async move {
         let connection = fake.accept().await.expect("the endpoint is open").await.expect("the edge connects");
         let _control = welcome(&connection, 1 << 20).await;
-        let mut bundles = 0;
+        let mut packs = 0;
         while let Ok((mut out, from)) = connection.accept_bi().await {
             let mut inbox = MessageReader::new(from, Some(Budget::new(4 << 20)));
+            let _ = out.write_all(&Message::Ready(Ready::default()).bytes(0)).await;
             while let Ok(Some(arrived)) = inbox.next().await {
                 let Message::Frame(frame_header) = arrived.message else {
-                    if !matches!(arrived.message, Message::Bundle(_)) {
+                    if !matches!(arrived.message, Message::Pack(_)) {
                         continue;
                     }
-                    bundles += 1;
+                    packs += 1;
                     let no = Refused { reason: Reason::Malformed, after_ms: 0, at: 0, why: "what is this?".into() };
                     let _ = out.write_all(&Message::Refused(no).bytes(0)).await;
                     break;
@@ -166,7 +167,7 @@ async fn a_core_that_cannot_read_a_bundle_gets_frames_one_by_one() {
                 let _ = out.write_all(&Message::Durable(Ack { upto: frame_header.seq + 1 }).bytes(0)).await;
             }
         }
-        bundles
+        packs
     });
     let threads = edge.send();
     eventually_async("the edge has marked everything as delivered", TIMEOUT, || {
@@ -175,5 +176,5 @@ async fn a_core_that_cannot_read_a_bundle_gets_frames_one_by_one() {
     .await;
     assert_eq!(edge.ledger(Signal::Logs).sent, 400);
     edge.end(threads).await;
-    assert_eq!(core.await.expect("the fake core stops"), 1, "only one bundle is sent");
+    assert_eq!(core.await.expect("the fake core stops"), 1, "only one pack is sent");
 }

@@ -16,6 +16,7 @@ use logs::chunk::otlp::Requests;
 use logs::record::Line;
 use metrics::translate::to_otlp::samples_in;
 use model::attributes::{self, splice};
+use model::drop_rule::DropRule;
 use model::envelope::{FrameKind, IntakeMetadata};
 use model::labels::Labels;
 use model::otlp;
@@ -23,7 +24,6 @@ use model::record_limit::RECORDS_MAX;
 use model::signal::Signal;
 use store::frame_codec::{self, DecodedFrame};
 use store::reader::file_lines::{Chunk, OTLP_LINE_BYTES};
-use telemetry::destination::NOT_OTLP;
 use wal::Frame;
 
 /// The approximate size that encoding adds to a line of a file.
@@ -137,7 +137,7 @@ impl RecipientFilter<'_> {
                 self.translate_series(series, frame, &decoded, position, &mut requests, out)
             }
             (FrameKind::Series, None) => {
-                *out.dropped.entry(NOT_OTLP).or_default() += u64::from(frame.items);
+                *out.dropped.entry(DropRule::SeriesNotOtlp.name()).or_default() += u64::from(frame.items);
                 false
             }
             (FrameKind::OtlpLogs | FrameKind::LogChunk | FrameKind::LogRecords, _) if self.signal == Signal::Logs => {

@@ -18,6 +18,7 @@ use metrics::relabel::{Rule, RuleError, Rules};
 use metrics::remote_write::{Encoder, Options, Part, Protocol, SplitOptions, SplitRecord};
 use metrics::translate::TranslateOptions;
 use model::Malformed;
+use model::drop_rule::DropRule;
 use model::envelope::{FrameKind, IntakeMetadata};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -29,8 +30,6 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// The queue of all OTLP metrics, whose series are not bound to a connection.
 const OTLP_QUEUE: u64 = 0;
-/// The rule for repeated points, and for late deltas, because a sum cannot be changed afterwards.
-const NOT_NEWER: &str = "not_newer";
 /// The rule for points that are more than ten minutes ahead of their receipt. Scraped samples have the same limit.
 const TOO_FAR_AHEAD: &str = "too_far_ahead";
 /// The delay before metric metadata is first sent, and the interval at which it is repeated.
@@ -229,7 +228,7 @@ impl SeriesEncoder {
         sums.report_collisions(&ledger.id);
 
         count_in_points(&mut record, &points, ledger, out);
-        let skipped = [(NOT_NEWER, points.repeated), (TOO_FAR_AHEAD, points.too_far_ahead)];
+        let skipped = [(DropRule::NotNewer.name(), points.repeated), (TOO_FAR_AHEAD, points.too_far_ahead)];
         record.dropped.extend(skipped.into_iter().filter(|(_, count)| *count > 0));
         remote.restarted(points.restarted);
         if points.unfit > 0 {

@@ -61,11 +61,6 @@ fn note_deleted(searched: &Searched, err: &mut dyn Write) -> io::Result<()> {
     )
 }
 
-/// Whether the gateway is from a release without `/api/v1/search`.
-pub(super) fn has_no_search(error: &ClientError) -> bool {
-    matches!(error, ClientError::Refused { status: 404, message, .. } if message == "unknown API path")
-}
-
 fn from_stored<T: Default>(page: StoredPage<T>) -> SearchPage<T> {
     let StoredPage { records, next, has_more, unreadable, held_since_ms, nodes } = page;
     let searched = Searched { has_more, unreadable, deleted_before_ms: held_since_ms, nodes, reached_ms: 0 };
@@ -149,25 +144,19 @@ fn fetch<T: DeserializeOwned + Default>(
     mut on_page: impl FnMut(Vec<WithJson<T>>) -> Result<bool, Failure>,
 ) -> Result<(), Failure> {
     let order = if last.is_some() { "newest" } else { "oldest" };
-    let path = format!("{path}&{}&order={order}", filters(listing));
+    let path = format!("{path}&{}", filters(listing));
     let mut wanted = last.unwrap_or(usize::MAX);
     let mut cursor = String::new();
     let mut has_any = false;
     let mut warnings = Warnings::default();
-    let mut is_search = !listing.follow;
     loop {
-        let path = format!("{path}&limit={}&cursor={cursor}", wanted.min(PAGE_RECORDS_MAX));
-        let page = if is_search {
-            client.get::<SearchPage<WithJson<T>>>(&format!("search/{path}"), TIMEOUT)
+        let page = if listing.follow {
+            client.get(&format!("stored/{path}&cursor={cursor}"), TIMEOUT).map(from_stored)
         } else {
-            client.get(&format!("stored/{path}"), TIMEOUT).map(from_stored)
+            let limit = wanted.min(PAGE_RECORDS_MAX);
+            let path = format!("search/{path}&order={order}&limit={limit}&cursor={cursor}");
+            client.get::<SearchPage<WithJson<T>>>(&path, TIMEOUT)
         };
-        // An older gateway would ignore the namespace, the pod and the order.
-        let is_plain = listing.namespace.is_none() && listing.pod.is_none() && last.is_none();
-        if is_search && is_plain && page.as_ref().is_err_and(has_no_search) {
-            is_search = false;
-            continue;
-        }
         let SearchPage { records, next, searched } = page?;
         if cursor.is_empty() {
             note_deleted(&searched, err)?;

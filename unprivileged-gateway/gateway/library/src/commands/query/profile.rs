@@ -1,7 +1,7 @@
 //! `gateway profile`: prints or saves a profile from the stored samples.
 
 use super::function_names::shortened;
-use super::pages::{Warnings, has_no_search};
+use super::pages::Warnings;
 use super::{Failure, TIMEOUT, WAIT, duration, parameter, parameters, time, unknown_service};
 use crate::cli::query::{ProfileFormat, ProfileOrder, ProfileQuery};
 use crate::commands::client::{Client, ClientError};
@@ -88,10 +88,7 @@ fn fetch(client: &Client, selection: &str, form: &str, is_json: bool, err: &mut 
     };
     // Only JSON can name the nodes that did not respond, so the other formats need a request for them.
     let first = if is_json { get("search/profile", WAIT) } else { get("search/processes", Duration::ZERO) };
-    let Found { profile, searched } = match first {
-        Err(error) if has_no_search(&error) => return Ok(get("stored/profile", WAIT)?),
-        first => client.parse(&first?)?,
-    };
+    let Found { profile, searched } = client.parse(&first?)?;
     Warnings::default().print(&searched, err)?;
     let Some(profile) = profile else { return Ok(get("search/profile", WAIT)?) };
     if searched.has_more {

@@ -28,7 +28,7 @@ pub(super) fn show(client: &Client, query: &ServicesQuery, out: &mut dyn Write) 
     } else if query.name.is_some() {
         let path = format!("service?name={}&route={}&{selection}", parameter(&query.name), parameter(&query.route));
         print(&client.get(&path, TIMEOUT)?, format, services_page::print, out)?;
-        // An older gateway does not have the route, and the output says if a service has no profile.
+        // The route fails for a service without a profile, which the output has said.
         let path = format!("service/replicas?name={}&{selection}", parameter(&query.name));
         if let Some(Ok(replicas)) = (format == Format::Text).then(|| client.get(&path, TIMEOUT)) {
             service_changes::print_replicas(&replicas, out)?;
@@ -112,7 +112,6 @@ pub(super) fn print_incidents(causes: &[Cause], unexplained: &[Cause], out: &mut
         let note =
             if cause.is_internal { "; no incident, because no requests at the system's entry suffer" } else { "" };
         writeln!(out, "\n{}{}{note}", printable(&cause.text, 1000), times.unwrap_or_default())?;
-        // An older gateway sends only the texts.
         for (at, text) in cause.differences.iter().enumerate() {
             let measured = cause.lines.get(at).filter(|line| ![LineKind::Deploy, LineKind::Rate].contains(&line.kind));
             let share = measured.map(|line| format!("{:.0} %", 100.0 * line.share)).unwrap_or_default();

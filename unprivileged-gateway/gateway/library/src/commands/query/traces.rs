@@ -134,9 +134,8 @@ pub(super) fn show(
     let ended_ms = trace.iter().map(|span| span.end / 1_000_000).min();
     tree(trace, out)?;
     if let Some((id, ended_ms)) = id.zip(ended_ms) {
-        // An older gateway does not have the route.
         let path = format!("sampling/trace?trace_id={id}&ended_ms={ended_ms}");
-        for decision in client.get::<TraceDecisions>(&path, TIMEOUT).unwrap_or_default().destinations {
+        for decision in client.get::<TraceDecisions>(&path, TIMEOUT)?.destinations {
             writeln!(out, "\n{}", printable(&sampling(&decision), 500))?;
         }
     }

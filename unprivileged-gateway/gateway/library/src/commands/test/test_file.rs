@@ -15,7 +15,7 @@ use store::process::sample;
 /// The stage names that are reported when relabelling drops a target or series.
 pub(super) const RELABEL: &str = "relabel";
 pub(super) const METRIC_RELABEL: &str = "metric_relabel";
-pub(super) const WRITE_RELABEL: &str = "write_relabel";
+pub(super) const WRITE_RELABEL: &str = model::drop_rule::DropRule::WriteRelabel.name();
 /// The names that are reported when a destination does not get a record.
 pub(super) const WHERE: &str = "where";
 pub(super) const HOLD_BACK: &str = "hold_back";

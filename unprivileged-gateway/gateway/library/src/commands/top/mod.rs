@@ -136,13 +136,8 @@ impl StatusDelta<'_> {
             size(now.storage.max_bytes),
         );
         write!(out, "{}", wrapped("", &head, width))?;
-        match &now.problems {
-            Some(list) => {
-                let nodes = now.nodes.as_ref().map_or(1, |all| all.count);
-                writeln!(out, "{}", problems::brief(list, nodes, now.now_ms, width))?;
-            }
-            None => writeln!(out, "This version of the gateway has no list of problems.\n")?,
-        }
+        let nodes = now.nodes.as_ref().map_or(1, |all| all.count);
+        writeln!(out, "{}", problems::brief(&now.problems, nodes, now.now_ms, width))?;
 
         self.signals(&mut out)?;
         writeln!(out)?;
@@ -231,11 +226,7 @@ impl StatusDelta<'_> {
     }
 
     fn details(&self, to: &DestinationStatus) -> String {
-        let mut details = match &to.last_error {
-            // Older gateways send no summary.
-            Some(error) if to.summary.is_empty() => format!("{} ago: {}", self.time_since(error.at_ms), error.text),
-            _ => to.summary.clone(),
-        };
+        let mut details = to.summary.clone();
         if to.has_matched_nothing {
             details += &format!("; its `where` has matched none of {}", counted(to.totals.unwanted, "record"));
         }
@@ -266,7 +257,7 @@ mod tests {
     use serde_json::json;
     use telemetry::problems::{Finding, Kind};
 
-    /// Parses a status that lacks fields, as an older gateway's does, and has unknown ones, as a newer gateway's does.
+    /// Parses a status that lacks some fields and has unknown ones, as that of another version does.
     fn status(now_ms: u64, started_ms: u64, accepted: u64, sent: u64) -> StatusResponse {
         let status = json!({
             "unknown_field": { "a": 1 },
@@ -282,7 +273,7 @@ mod tests {
             "destinations": [{
                 "kind": "loki", "name": "logs", "state": "retrying", "sent": sent,
                 "waiting": { "records": 7, "bytes": 1536, "oldest_age_s": 61.5 },
-                "last_error": { "at_ms": now_ms - 5000, "text": "503\u{1b}[2J from 127.0.0.1:3100" },
+                "summary": "5 s ago: 503\u{1b}[2J from 127.0.0.1:3100",
             }],
         });
         serde_json::from_value(status).expect("the status should be accepted")
@@ -299,7 +290,7 @@ mod tests {
         let document = delta(Some(&before), &now).document(usize::MAX).expect("writing to a Vec cannot fail");
         let expected = "\
 n1, version 0.1.0, up 1 min 32 s; 1.0 MiB of 8.0 GiB on disk; ready
-This version of the gateway has no list of problems.
+No problems
 
 SIGNAL       IN/S  REFUSED/S  DROPPED/S     SIZE  FULL
 logs         1000         10        100  2.0 KiB  13 %
@@ -318,7 +309,7 @@ loki/logs    retrying        0.5        7  1.5 KiB  1 min 1 s  5 s ago: 503 [2J 
         let mut now = status(102_000, 10_000, 3000, 11);
         now.destinations[0].summary = format!("down for 7 min: {error}");
         let finding = Finding::new(Kind::DestinationDown, "loki/logs", error, "Restore it.").since(97_000);
-        now.problems = Some(api::ProblemList { problems: vec![finding.problem], ..Default::default() });
+        now.problems.problems = vec![finding.problem];
 
         let document = delta(None, &now).document(80).expect("writing to a Vec cannot fail");
         let joined = document.replace("\n  ", " ");

@@ -150,7 +150,7 @@ fn a_window_too_large_for_one_profile_is_stored_in_pieces_and_each_piece_once() 
     let fixture = TestStorage::new();
     let (storage, telemetry) = fixture.store(&fixture.storage);
     let mut again = |storage: &Storage| {
-        let mut queue = super::super::stream_queue::StreamQueue::new(Signal::Profiles, true);
+        let mut queue = super::super::stream_queue::StreamQueue::new(Signal::Profiles);
         let pieces =
             super::super::stacks::window(&head, &table.encode(), &from, limits).expect("the window is valid").pieces;
         let item = super::super::queued_frame::QueuedFrame::Window {

@@ -257,17 +257,6 @@ fn the_records_of_quiet_files_make_space_for_one_that_is_being_written() {
 }
 
 #[test]
-fn an_older_probe_is_never_asked_to_keep_bytes() {
-    let (_fixture, mut probe, gateway) = setup_with(RULES);
-    let mut connection = probe.accept();
-    connection.emit(0, &Message::Hello(Hello { can_keep: false, ..hello(1) }), b"");
-    connection.open_log(1, 7, 0);
-    assert_eq!(connection.exchange(1, 1, 0, &cri(&["ERROR a", "\tat b"])), []);
-    assert_eq!(gateway.records(), ["ERROR a\n\tat b"]);
-    gateway.end();
-}
-
-#[test]
 #[ignore = "slow"]
 fn a_pod_chooses_its_parser_by_an_annotation_and_stages_match_its_labels() {
     let cases = [

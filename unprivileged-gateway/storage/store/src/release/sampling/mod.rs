@@ -59,7 +59,7 @@ impl Releases {
     /// Moves the directory of a renamed destination's sampler, and removes those that no sampler uses any more.
     fn retire_sampler_files(&self, config: &Config) {
         let volume = self.store.directory().volume();
-        let sampled: Vec<_> = config.send.otlp.iter().filter(|(_, to)| to.tail_sampling.is_some()).collect();
+        let sampled: Vec<_> = config.send.sampled().map(|(name, to, _)| (name, to)).collect();
         // After a failure, the directories are found again at the next reload or start.
         for name in volume.directories(SAMPLER).unwrap_or_default() {
             if sampled.iter().any(|(own, _)| **own == name) {
@@ -67,7 +67,7 @@ impl Releases {
             }
             let path = format!("{SAMPLER}/{name}");
             // The files only help with late spans, so a failure loses nothing.
-            let _ = match sampled.iter().find(|(_, to)| to.common.was.as_ref() == Some(&name)) {
+            let _ = match sampled.iter().find(|(_, to)| to.common().was.as_ref() == Some(&name)) {
                 Some((new, _)) => volume.rename_directory(&path, &format!("{SAMPLER}/{new}")),
                 None => volume.remove_directory(&path),
             };

@@ -34,7 +34,7 @@ impl Selection {
     pub(super) fn of(config: &Config, name: &str, to: DestinationRef<'_>) -> Selection {
         let id = DestinationId::new(to.kind().name(), name);
         let sampled = to.common().follow_traces.as_deref().unwrap_or(id.as_str());
-        let settings = config.send.find(sampled).and_then(|sampled| sampled.tail_sampling());
+        let settings = config.send.find(sampled).and_then(|sampled| sampled.facts().tail_sampling);
         let sampler = sampled.split_once('/').zip(settings).map(|((_, name), it)| (name.to_owned(), it.late_window));
 
         let files = crate::reader::file_lines::labels(config);

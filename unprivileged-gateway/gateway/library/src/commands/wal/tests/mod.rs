@@ -11,6 +11,7 @@ use admin::wal_service::StoreAdmin;
 use admin::{Admin, NodeInfo};
 use arc_swap::ArcSwap;
 use config::{Auth, FakeEnvironment, Override, Request, load};
+use model::drop_rule::DropRule;
 use model::envelope::{self, FrameKind, IntakeMetadata};
 use model::signal::Signal;
 use model::wire;
@@ -25,7 +26,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use store::budget::Budget;
 use store::intake::{FrameSink, IncomingFrame};
-use store::operations::FORGET_RULE;
 use store::{QuarantineItem, Storage};
 use telemetry::Telemetry;
 use telemetry::source::Source as IntakeSource;
@@ -483,7 +483,7 @@ async fn a_running_gateway_gives_the_same_results_as_its_directory() {
         assert_eq!(destination(&fixture.run(NEW, &stats(Format::Json)).json(), "logs", "loki/old"), &Value::Null);
     });
     let dropped = telemetry.dropped_by_rule(Signal::Logs, &Default::default());
-    assert_eq!(dropped.get(FORGET_RULE), Some(&41));
+    assert_eq!(dropped.get(DropRule::Forget.name()), Some(&41));
     storage.close();
 }
 

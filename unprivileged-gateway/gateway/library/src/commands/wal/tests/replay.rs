@@ -5,6 +5,7 @@ use deliver::replay::retained::{self, TimeRange};
 use loadgen::sink::fault::Fault;
 use loadgen::sink::series::identity;
 use loadgen::sink::{self, Sink};
+use model::drop_rule::DropRule;
 use std::io::Write as _;
 
 fn replay(destination: Option<&str>, id: Option<u64>) -> WalCommand {
@@ -172,7 +173,7 @@ async fn a_purge_deletes_only_when_confirmed_with_and_without_a_gateway() {
     let (storage, telemetry, _open) = serving(&mut fixture, "", NEW).await;
     tokio::task::block_in_place(|| purges(&fixture, 1, "1 record"));
     let dropped = telemetry.dropped_by_rule(Signal::Logs, &Default::default());
-    assert_eq!((dropped.get(store::quarantine::PURGED), storage.store.quarantine().kept()), (Some(&1), 1));
+    assert_eq!((dropped.get(DropRule::Purged.name()), storage.store.quarantine().kept()), (Some(&1), 1));
     storage.close();
 }
 

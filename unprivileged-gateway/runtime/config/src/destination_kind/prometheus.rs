@@ -2,13 +2,19 @@
 //!
 //! Such a destination is delivered to like one of remote write, whose receiver is a table in this process.
 
+use super::settings::{Facts, KindFacts, KindSettings};
+use crate::checker::Checker;
+use crate::checker::names::is_label;
 use crate::destination::{Common, OnRemove};
 use crate::receiver::{Access, Receiver};
 use crate::unit::{self, AddressText, DurationText};
+use crate::yaml_tree::join;
 use crate::{Auth, Conditions, HoldBack, Otlp, OtlpTranslation, Relabel, RemoteWrite, RemoteWriteLimits, ServerTls};
 use metrics::offer::{Limits, PageOptions};
 use metrics::translate::StartZeros;
+use model::destination::{DestinationClass, ExportProtocol};
 use model::names::Names;
+use model::signal::Signal;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -17,6 +23,9 @@ use std::time::Duration;
 
 /// The path at which the series are shown.
 pub const OFFER_PATH: &str = "/metrics";
+/// The range of `expire_after`.
+const EXPIRE_MIN: Duration = Duration::from_secs(1);
+const EXPIRE_MAX: Duration = Duration::from_secs(366 * 86_400);
 /// The port that the Collector's exporter usually has.
 const PORT: u16 = 8889;
 const CONNECTIONS_MAX: u32 = 64;
@@ -102,6 +111,45 @@ pub struct Offer {
     pub settings: OfferSettings,
     /// The settings with which its series are written to the table.
     pub writer: RemoteWrite,
+}
+
+impl KindSettings for Offer {
+    fn kind_facts() -> KindFacts {
+        let why_no_replay = Some("it shows only the newest sample of each series");
+        KindFacts { class: DestinationClass::Listener, takes_series: true, why_no_replay, ..KindFacts::default() }
+    }
+
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            protocol: ExportProtocol::RemoteWrite,
+            series_writer: Some(&self.writer),
+            offer: Some(self),
+            ..Facts::new(&self.writer.common, &[Signal::Metrics])
+        }
+    }
+
+    fn url(&self) -> String {
+        self.writer.url.clone()
+    }
+
+    fn secret_parts(&mut self) -> (Vec<&mut String>, &mut Common) {
+        (vec![&mut self.writer.url], &mut self.writer.common)
+    }
+
+    fn check(&self, checker: &mut Checker<'_>, path: &str) {
+        let Offer { settings, writer } = self;
+        writer.check_series(checker, path);
+        checker.within(&join(path, "expire_after"), settings.expire_after, EXPIRE_MIN, EXPIRE_MAX);
+        if settings.max_series == 0 {
+            let at = join(path, "max_series");
+            checker.error(&at, format!("`{at}` is 0, so nothing could be shown"), "set it to 1 or more");
+        }
+        if settings.prefix.as_ref().is_some_and(|prefix| !is_label(prefix)) {
+            let at = join(path, "prefix");
+            let help = "use letters, digits and `_`, and do not start with a digit";
+            checker.error(&at, format!("`{at}` cannot be a part of a metric's name"), help);
+        }
+    }
 }
 
 impl From<OfferSettings> for Offer {

@@ -1,12 +1,12 @@
 //! Validates outgoing connections: their URLs, TLS settings, proxies and token requests.
 
-use super::checker::Checker;
-use crate::validate::join;
+use super::Checker;
+use crate::yaml_tree::join;
 use crate::{ClientTls, OAuth2, ProxyChoice, ProxyUrl, Route, SecretSource, TlsVersion};
 use http::Uri;
 
 /// Checks the section `tls` at the path `at`.
-pub(super) fn check_tls(checker: &mut Checker<'_>, at: &str, tls: &ClientTls) {
+pub(crate) fn check_tls(checker: &mut Checker<'_>, at: &str, tls: &ClientTls) {
     if tls.cert_file.is_some() != tls.key_file.is_some() {
         let message = format!("`{at}` has only one of `cert_file` and `key_file`");
         checker.error(at, message, "a client certificate needs both; set both or neither");
@@ -23,7 +23,7 @@ pub(super) fn check_tls(checker: &mut Checker<'_>, at: &str, tls: &ClientTls) {
 }
 
 /// Checks the keys of `route` below `path`. `default` applies where `proxy` is absent.
-pub(super) fn check_route(checker: &mut Checker<'_>, path: &str, route: &Route, default: ProxyChoice) {
+pub(crate) fn check_route(checker: &mut Checker<'_>, path: &str, route: &Route, default: ProxyChoice) {
     let user = route.proxy.as_ref().and_then(|url| ProxyUrl::parse(url).ok()?.credentials);
     if route.proxy_password_file.is_some() && !user.is_some_and(|(_, password)| password.is_empty()) {
         let message = format!("`{path}.proxy_password_file` needs a `proxy` with a user and without a password");
@@ -44,7 +44,7 @@ pub(super) fn check_route(checker: &mut Checker<'_>, path: &str, route: &Route, 
     }
 }
 
-pub(super) fn oauth2(checker: &mut Checker<'_>, path: &str, to: &OAuth2) {
+pub(crate) fn oauth2(checker: &mut Checker<'_>, path: &str, to: &OAuth2) {
     token_url(checker, &join(path, "token_url"), &to.token_url);
     if matches!(to.client_secret, SecretSource::Inline(_)) {
         checker.inline_secret(&join(path, "client_secret"), "client_secret_file");
@@ -56,7 +56,7 @@ pub(super) fn oauth2(checker: &mut Checker<'_>, path: &str, to: &OAuth2) {
 }
 
 /// Checks a URL to which a secret is sent.
-pub(super) fn token_url(checker: &mut Checker<'_>, at: &str, text: &str) {
+pub(crate) fn token_url(checker: &mut Checker<'_>, at: &str, text: &str) {
     if let Some(uri) = url(checker, at, text)
         && uri.scheme_str() == Some("http")
         && !matches!(uri.host(), Some("localhost" | "127.0.0.1" | "[::1]"))
@@ -66,7 +66,7 @@ pub(super) fn token_url(checker: &mut Checker<'_>, at: &str, text: &str) {
 }
 
 /// Parses a URL. Errors do not quote it, because it may contain a password.
-pub(super) fn url(checker: &mut Checker<'_>, at: &str, text: &str) -> Option<Uri> {
+pub(crate) fn url(checker: &mut Checker<'_>, at: &str, text: &str) -> Option<Uri> {
     let describe = |what: &str| format!("`{at}` {what}");
     let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
     let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();

@@ -1,26 +1,26 @@
 //! Validates the names that several sections contain: those of entries, labels and namespaces.
 
-use super::checker::Checker;
+use super::Checker;
 use crate::kubernetes::is_namespace;
 
 /// The maximum length of a destination's name, which becomes a label and part of file names.
-pub(super) const NAME_CHARS_MAX: usize = 63;
+pub(crate) const NAME_CHARS_MAX: usize = 63;
 
-pub(super) fn is_name(name: &str) -> bool {
+pub(crate) fn is_name(name: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
     name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && name.chars().all(is_allowed)
         && name.len() <= NAME_CHARS_MAX
 }
 
-pub(super) fn is_label(name: &str) -> bool {
+pub(crate) fn is_label(name: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '_';
     let has_valid_start = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
     has_valid_start && name.chars().all(is_allowed) && !name.starts_with("__")
 }
 
 /// Checks the names of the labels below `path`.
-pub(super) fn label_names<'a>(
+pub(crate) fn label_names<'a>(
     checker: &mut Checker<'_>,
     path: &str,
     names: impl Iterator<Item = &'a String>,
@@ -37,7 +37,7 @@ pub(super) fn label_names<'a>(
 }
 
 /// Checks the list of namespaces at `path`.
-pub(super) fn namespaces(checker: &mut Checker<'_>, path: &str, names: &[String]) {
+pub(crate) fn namespaces(checker: &mut Checker<'_>, path: &str, names: &[String]) {
     for (at, name) in names.iter().enumerate().filter(|(_, name)| !is_namespace(name)) {
         let help = "use one name per entry, with lower-case letters, digits and `-`; patterns are not supported";
         checker.error(&format!("{path}.{at}"), format!("`{name}` is not a valid namespace name"), help);

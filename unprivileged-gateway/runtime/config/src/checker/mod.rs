@@ -1,4 +1,7 @@
-//! The collector of findings that all validation rules share.
+//! The collector of findings that all validation rules share, and the rules for names and connections.
+
+pub(crate) mod connection;
+pub(crate) mod names;
 
 use crate::finding::{BoundedFindings, Finding};
 use crate::source::{Layer, Sources};
@@ -8,7 +11,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Collects findings and adds the source position of each path.
-pub(super) struct Checker<'a> {
+pub(crate) struct Checker<'a> {
     tree: &'a Node,
     tainted: &'a BTreeSet<String>,
     sources: &'a Sources,
@@ -16,15 +19,15 @@ pub(super) struct Checker<'a> {
 }
 
 impl<'a> Checker<'a> {
-    pub(super) fn new(tree: &'a Node, tainted: &'a BTreeSet<String>, sources: &'a Sources) -> Checker<'a> {
+    pub(crate) fn new(tree: &'a Node, tainted: &'a BTreeSet<String>, sources: &'a Sources) -> Checker<'a> {
         Checker { tree, tainted, sources, findings: BoundedFindings::default() }
     }
 
-    pub(super) fn into_findings(self) -> Vec<Finding> {
+    pub(crate) fn into_findings(self) -> Vec<Finding> {
         self.findings.all
     }
 
-    pub(super) fn is_tainted(&self, path: &str) -> bool {
+    pub(crate) fn is_tainted(&self, path: &str) -> bool {
         let below = |stem: &String| {
             stem.is_empty()
                 || path == stem
@@ -34,7 +37,7 @@ impl<'a> Checker<'a> {
     }
 
     /// Returns whether a value below this path is a placeholder for an invalid one.
-    pub(super) fn has_tainted_part(&self, path: &str) -> bool {
+    pub(crate) fn has_tainted_part(&self, path: &str) -> bool {
         self.tainted.iter().any(|part| part.strip_prefix(path).is_some_and(|rest| rest.starts_with('.')))
     }
 
@@ -45,41 +48,41 @@ impl<'a> Checker<'a> {
         }
     }
 
-    pub(super) fn error(&mut self, path: &str, message: String, help: impl Into<String>) {
+    pub(crate) fn error(&mut self, path: &str, message: String, help: impl Into<String>) {
         self.push(Finding::error(path, None, message).help(help));
     }
 
-    pub(super) fn warning(&mut self, path: &str, message: String, help: impl Into<String>) {
+    pub(crate) fn warning(&mut self, path: &str, message: String, help: impl Into<String>) {
         self.push(Finding::warning(path, None, message).help(help));
     }
 
     /// Returns whether the user set this path, in any layer.
-    pub(super) fn is_written(&self, path: &str) -> bool {
+    pub(crate) fn is_written(&self, path: &str) -> bool {
         let place = self.tree.nearest(path).filter(|(_, exact)| *exact);
         place.is_some_and(|(place, _)| self.sources.layer_of(place) > Layer::Default)
     }
 
     /// Returns whether the value at this path is written literally, and does not come from a variable.
-    pub(super) fn is_inline(&self, path: &str) -> bool {
+    pub(crate) fn is_inline(&self, path: &str) -> bool {
         self.is_written(path) && !self.tree.is_expanded(path)
     }
 
     /// Warns about a secret that is written in the configuration itself.
-    pub(super) fn inline_secret(&mut self, path: &str, file_form: &str) {
+    pub(crate) fn inline_secret(&mut self, path: &str, file_form: &str) {
         if self.is_inline(path) {
             let help = format!("move it to a file and use `{file_form}`");
             self.warning(path, format!("`{path}` is a secret that is stored inline in the configuration"), help);
         }
     }
 
-    pub(super) fn at_least(&mut self, path: &str, value: u64, min: u64) {
+    pub(crate) fn at_least(&mut self, path: &str, value: u64, min: u64) {
         if value < min {
             let message = format!("`{path}` is {}; the minimum is {}", print_size(value), print_size(min));
             self.error(path, message, format!("set it to {} or more", print_size(min)));
         }
     }
 
-    pub(super) fn within(&mut self, path: &str, value: Duration, min: Duration, max: Duration) {
+    pub(crate) fn within(&mut self, path: &str, value: Duration, min: Duration, max: Duration) {
         if value < min || value > max {
             let value = print_duration(value);
             let min = print_duration(min);
