@@ -15,8 +15,6 @@ from pathlib import Path
 
 from rust_source import ROOT, blank, code_of, end_of_group, files, line_of
 
-# The readers of `convert` all write to one `Conversion`, which calls them in turn.
-EXEMPT = {"convert"}
 DIRECTORIES = [
     "privileged-probe/src/pod_log",
     "unprivileged-gateway/cluster/peers/src/edge/receive",
@@ -117,7 +115,7 @@ def main() -> int:
     count = 0
     for root_file in roots + [ROOT / directory / "mod.rs" for directory in DIRECTORIES]:
         crate = crate_of(root_file).name
-        if crate in EXEMPT or (sys.argv[1:] and crate not in sys.argv[1:]):
+        if sys.argv[1:] and crate not in sys.argv[1:]:
             continue
         graph = graph_of(root_file, sources)
         for cycle in cycles_of(graph):

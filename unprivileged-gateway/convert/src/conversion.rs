@@ -2,15 +2,21 @@
 //!
 //! Settings that were never read are reported as lost. A secret is never copied. It is replaced by a file that the
 //! report names, or by the variable that it came from.
+//!
+//! Features and readers write to a [`Conversion`], which calls none of them.
 
 use crate::graph::{Destination, DestinationId, Graph, SourceId};
-use crate::read::features::kubernetes::pod_selection::PodSelection;
+use crate::names::looks_secret;
+use crate::pod_sources::PodSelection;
 use crate::report::{Cost, ItemStatus, Report};
 use crate::source::Position;
-use crate::unit;
-use crate::value::{Body, Piece, Setting, Text, Value};
+use crate::value::{Piece, Setting, Text, Value, as_text};
 use crate::yaml_output::{Map, Yaml, can_be_unquoted};
+use crate::{unit, yaml_input};
 use std::collections::{BTreeMap, BTreeSet};
+
+// Nearly every method of `Conversion` takes one, so callers import them together.
+pub(crate) use crate::value::SourceSection;
 
 /// The directory in which files with secrets are expected.
 const SECRETS: &str = "/etc/bulkhead/secrets";
@@ -22,43 +28,6 @@ pub(crate) const WITHOUT_EFFECT: [(&str, &str); 4] = [
     ("sync_period", "is not needed, because the probe notices new files itself"),
     ("error_mode", "is not needed, because a stage leaves a record unchanged if it does not apply"),
 ];
-
-/// A component or section of the old configuration.
-#[derive(Clone, Copy)]
-pub(crate) struct SourceSection<'a> {
-    /// The name in the report, such as `loki.write.default` or a path in a YAML file.
-    pub(crate) id: &'a str,
-    pub(crate) at: Position,
-    pub(crate) body: &'a Body,
-}
-
-impl<'a> SourceSection<'a> {
-    /// Returns the settings below a name, which are reported under the same ID.
-    pub(crate) fn below(self, name: &str) -> Option<SourceSection<'a>> {
-        Some(SourceSection { body: self.body.below(name)?, at: self.body.peek(name)?.at, ..self })
-    }
-
-    /// Returns each block of this name, or each map in the list of this name. Any other value stays unread.
-    pub(crate) fn each(self, name: &'a str) -> impl Iterator<Item = SourceSection<'a>> {
-        self.body.0.iter().filter(move |entry| entry.name == name).flat_map(move |entry| {
-            let values: Vec<(Position, &Value)> = match &entry.value {
-                Value::List(items) => items.iter().map(|item| (item.at, &item.value)).collect(),
-                value => vec![(entry.at, value)],
-            };
-            if values.iter().all(|(_, value)| matches!(value, Value::Map(_) | Value::Null)) {
-                entry.mark_used();
-            }
-            let items = values.into_iter().filter_map(|(at, value)| Some((at, value.body()?)));
-            items.map(move |(at, body)| SourceSection { at, body, ..self })
-        })
-    }
-}
-
-impl Setting {
-    pub(crate) fn body(&self) -> Option<&Body> {
-        self.value.body()
-    }
-}
 
 /// The export of a component that may contain a secret.
 #[derive(Clone, Debug)]
@@ -278,7 +247,7 @@ impl Conversion {
 
     pub(crate) fn flag(&mut self, part: SourceSection<'_>, name: &str) -> Option<bool> {
         let entry = part.body.take(name)?;
-        let flag = as_text(&entry.value).and_then(|text| crate::read::yaml_input::flag(text.plain()?));
+        let flag = as_text(&entry.value).and_then(|text| yaml_input::flag(text.plain()?));
         if flag.is_none() {
             self.unreadable(part, entry);
         }
@@ -347,7 +316,7 @@ impl Conversion {
         let Some(entry) = part.body.take(name) else { return };
         let Some(body) = entry.body() else { return self.unreadable(part, entry) };
         for label in &body.0 {
-            if crate::value::looks_secret(&label.name) {
+            if looks_secret(&label.name) {
                 label.mark_used();
                 self.lost(
                     part,
@@ -478,15 +447,6 @@ impl Conversion {
 pub(crate) enum SecretLocation {
     Variable(Text),
     File(Text),
-}
-
-pub(crate) fn as_text(value: &Value) -> Option<Text> {
-    match value {
-        Value::Text(text) => Some(text.clone()),
-        Value::Number(number) => Some(Text::from(number.to_string())),
-        Value::Bool(flag) => Some(Text::from(flag.to_string())),
-        _ => None,
-    }
 }
 
 /// Returns a valid name for a job, destination or file: 1 to 63 letters, digits, `_` and `-`.

@@ -4,21 +4,41 @@
 //! caller. A reader for each program builds one `graph`, which `lower` writes as `gateway.yaml` and loads as the
 //! gateway would. Every setting that no reader has used is named in the report, with its position. Secrets are never
 //! copied, and the flags of the old command line are not considered.
+//!
+//! # Layers
+//!
+//! A module uses only those in its own row and in the rows below it, and they form no cycle.
+//!
+//! | modules | purpose |
+//! |---|---|
+//! | this file | The entry points, which call a reader and then `lower`. |
+//! | `read`, `lower` | A reader for each program, and the writer of the result. Neither uses the other. |
+//! | `features`, `connections` | What several programs configure alike. They write to the `Conversion`. |
+//! | `conversion` | The state of one conversion, with the methods that read a setting and report it. |
+//! | `graph`, `pod_sources`, `report` | The parts of that state. |
+//! | `value`, `tree`, `yaml_input`, `yaml_output` | The old settings and the new ones, and their forms in YAML. |
+//! | `source`, `names`, `unit` | Files and positions, names, durations and sizes. |
 #![forbid(unsafe_code)]
 
 mod connections;
 mod conversion;
+mod features;
 mod graph;
 mod lower;
+mod names;
+mod pod_sources;
 mod read;
 mod report;
 mod source;
+mod tree;
 mod unit;
 mod value;
+mod yaml_input;
 mod yaml_output;
 
 use conversion::{Conversion, SecretFiles, SourceSection};
 use lower::chart;
+pub use read::input::SourceFormat;
 use read::input::{self, Document};
 use read::wrapped::{self, Program};
 use read::{agent, alloy, otelcol, prometheus, promtail};
@@ -27,18 +47,6 @@ use source::{Files, Position, SyntaxError};
 pub use source::{Input, ReadFiles, Unreadable};
 use std::path::Path;
 use yaml_output::Map;
-
-/// The program that the files are for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SourceFormat {
-    /// Grafana Alloy, or whichever program the content shows. Several files form one configuration.
-    Alloy,
-    /// Values of Grafana's `alloy` chart, which become values of our chart.
-    AlloyChart,
-    Prometheus,
-    Promtail,
-    Otelcol,
-}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Converted {

@@ -4,7 +4,7 @@
 //! may be a password. A text inside another file, and each use of a module, is a file of its own, so that positions
 //! identify settings. It is printed with the name and the lines of the file that the user has.
 
-use crate::value::looks_secret;
+use crate::names::looks_secret;
 use std::fmt;
 use std::path::Path;
 use std::rc::Rc;

@@ -58,6 +58,15 @@ impl Value {
     }
 }
 
+pub(crate) fn as_text(value: &Value) -> Option<Text> {
+    match value {
+        Value::Text(text) => Some(text.clone()),
+        Value::Number(number) => Some(Text::from(number.to_string())),
+        Value::Bool(flag) => Some(Text::from(flag.to_string())),
+        _ => None,
+    }
+}
+
 /// A string that may contain variables.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Text(pub(crate) Vec<Piece>);
@@ -133,6 +142,12 @@ impl From<&str> for Text {
     }
 }
 
+impl From<&String> for Text {
+    fn from(words: &String) -> Text {
+        Text::from(words.as_str())
+    }
+}
+
 impl From<String> for Text {
     fn from(words: String) -> Text {
         Text(vec![Piece::Words(words)])
@@ -157,6 +172,10 @@ pub(crate) struct Setting {
 impl Setting {
     pub(crate) fn new(name: String, label: String, at: Position, value: Value) -> Setting {
         Setting { name, label, at, value, is_used: Cell::new(false) }
+    }
+
+    pub(crate) fn body(&self) -> Option<&Body> {
+        self.value.body()
     }
 
     pub(crate) fn mark_used(&self) {
@@ -235,12 +254,33 @@ impl Body {
     }
 }
 
-/// Words in the names of secret values.
-const SECRET_WORDS: [&str; 10] =
-    ["password", "passwd", "secret", "token", "credential", "bearer", "apikey", "api_key", "api-key", "authorization"];
+/// A component or section of the old configuration.
+#[derive(Clone, Copy)]
+pub(crate) struct SourceSection<'a> {
+    /// The name in the report, such as `loki.write.default` or a path in a YAML file.
+    pub(crate) id: &'a str,
+    pub(crate) at: Position,
+    pub(crate) body: &'a Body,
+}
 
-/// Returns whether a name suggests a secret. Names that end in `file` hold a path, which may be copied.
-pub(crate) fn looks_secret(name: &str) -> bool {
-    let name = name.trim().to_ascii_lowercase();
-    !name.ends_with("file") && SECRET_WORDS.iter().any(|word| name.contains(word))
+impl<'a> SourceSection<'a> {
+    /// Returns the settings below a name, which are reported under the same ID.
+    pub(crate) fn below(self, name: &str) -> Option<SourceSection<'a>> {
+        Some(SourceSection { body: self.body.below(name)?, at: self.body.peek(name)?.at, ..self })
+    }
+
+    /// Returns each block of this name, or each map in the list of this name. Any other value stays unread.
+    pub(crate) fn each(self, name: &'a str) -> impl Iterator<Item = SourceSection<'a>> {
+        self.body.0.iter().filter(move |entry| entry.name == name).flat_map(move |entry| {
+            let values: Vec<(Position, &Value)> = match &entry.value {
+                Value::List(items) => items.iter().map(|item| (item.at, &item.value)).collect(),
+                value => vec![(entry.at, value)],
+            };
+            if values.iter().all(|(_, value)| matches!(value, Value::Map(_) | Value::Null)) {
+                entry.mark_used();
+            }
+            let items = values.into_iter().filter_map(|(at, value)| Some((at, value.body()?)));
+            items.map(move |(at, body)| SourceSection { at, body, ..self })
+        })
+    }
 }

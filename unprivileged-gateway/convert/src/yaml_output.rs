@@ -3,6 +3,7 @@
 //! The gateway expands variables in plain scalars only, so a text with one is written without quotes and must be valid
 //! that way. Every other text that YAML could misread gets quotes.
 
+use crate::names::free_name;
 use crate::value::{Piece, Text};
 use config::yaml_writer::{self, Block, Entry, Quoting, is_plain};
 use std::collections::BTreeMap;
@@ -38,6 +39,10 @@ impl From<Map> for Yaml {
 }
 
 impl Yaml {
+    pub(crate) fn list(items: impl IntoIterator<Item = Yaml>) -> Yaml {
+        Yaml::List(items.into_iter().collect())
+    }
+
     pub(crate) fn word(word: impl ToString) -> Yaml {
         Yaml::Word(word.to_string())
     }
@@ -105,7 +110,7 @@ impl Map {
 
     /// Returns an unused key: `stem`, or else `stem-2` and so on.
     pub(crate) fn free(&self, stem: &str) -> String {
-        crate::graph::free_name(stem, self.lines.len(), |name| self.has(name))
+        free_name(stem, self.lines.len(), |name| self.has(name))
     }
 
     /// Sets a value, replacing an existing one.

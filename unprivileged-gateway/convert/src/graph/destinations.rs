@@ -1,6 +1,7 @@
 //! The destinations of the graph.
 
-use super::{Section, Signal, SourceName, Tests, free_name, words};
+use super::{Section, Signal, SourceName, Tests, words};
+use crate::names::free_name;
 use crate::source::Position;
 use crate::yaml_output::Map;
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,43 +3,10 @@
 //! Parts of the old configuration are named by their positions. Scrape jobs share one name of a source, and so do pods;
 //! they are told apart by `job` and by the pods that a source selected.
 
-use super::{Action, Graph, Signal, Source, SourceId, Test, Tests, are_disjoint, exactly};
-use crate::conversion::SourceSection;
+use super::{Action, Graph, Signal, Source, SourceId, SourceName, Test, Tests, are_disjoint, exactly};
 use crate::source::Position;
+use crate::value::SourceSection;
 use std::collections::BTreeSet;
-use std::fmt;
-
-/// A value of the field `source`, by which a destination selects records.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum SourceName {
-    Otlp,
-    RemoteWrite,
-    Scrape,
-    Pods,
-    Lines(SourceId),
-    Pull,
-    Probe,
-    SpanMetrics,
-    /// The metrics that steps make.
-    Process,
-}
-
-impl fmt::Display for SourceName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            SourceName::Otlp => "otlp",
-            SourceName::RemoteWrite => "remote_write",
-            SourceName::Scrape => "scrape",
-            SourceName::Pods => "pods",
-            SourceName::Lines(SourceId { kind, name: Some(name) }) => return write!(f, "{}/{name}", kind.key()),
-            SourceName::Lines(SourceId { kind, name: None }) => kind.key(),
-            SourceName::Pull => "pull",
-            SourceName::Probe => "probe",
-            SourceName::SpanMetrics => "span_metrics",
-            SourceName::Process => "process",
-        })
-    }
-}
 
 /// The records of one signal that one part of the old configuration produced.
 #[derive(Clone)]

@@ -10,16 +10,20 @@ mod destinations;
 mod flows;
 mod parser;
 mod probe_files;
+mod rules;
 mod sources;
 mod steps;
 mod tenants;
 
 pub(crate) use conditions::{META, Test, Tests, any_of, are_disjoint, exactly, merged, narrowed, within, words};
 pub(crate) use destinations::{Destination, DestinationId, DestinationKind, Destinations};
-pub(crate) use flows::{Branch, Filter, Flow, Kept, SourceName};
+pub(crate) use flows::{Branch, Filter, Flow, Kept};
 pub(crate) use parser::{Format, Parser, Role, parse_section};
 pub(crate) use probe_files::{FileSelection, POD_FILES, ProbeFiles};
-pub(crate) use sources::{FILE_LABELS, JOURNAL_LABELS, Job, POD_LABELS, Source, SourceId, SourceKind, SourceNodes};
+pub(crate) use rules::may_write;
+pub(crate) use sources::{
+    FILE_LABELS, JOURNAL_LABELS, Job, POD_LABELS, Source, SourceId, SourceKind, SourceName, SourceNodes,
+};
 pub(crate) use steps::{Action, Step, Steps, as_label};
 pub(crate) use tenants::{Choice, TenantValue, Tenants};
 
@@ -129,13 +133,4 @@ pub(crate) struct PodMetadata {
     /// It comes from the first of these that has a value.
     pub(crate) from: Vec<String>,
     pub(crate) to: BTreeSet<&'static str>,
-}
-
-/// Returns `stem`, or else `stem-2` and so on. `count` is the number of names that are taken.
-pub(crate) fn free_name(stem: &str, count: usize, is_taken: impl Fn(&str) -> bool) -> String {
-    let short: String = stem.chars().take(56).collect();
-    // After a handful of tries, starting at the number of names finds a free number immediately.
-    let numbers = (2..10).chain(count + 1..);
-    let mut names = std::iter::once(stem.to_owned()).chain(numbers.map(|number| format!("{short}-{number}")));
-    names.find(|name| !is_taken(name)).unwrap_or(short)
 }

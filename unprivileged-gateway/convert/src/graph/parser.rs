@@ -3,7 +3,6 @@
 //! The old programs do nothing that they are not told to do, so every default of `parse` that the old pipeline did not
 //! ask for is switched off.
 
-use super::Action;
 use crate::yaml_output::{Map, Yaml};
 
 /// The maximum numbers of labels and of metadata that the gateway accepts in one `parse`.
@@ -147,13 +146,4 @@ fn time(field: Yaml, layouts: &[String], zone: Option<&str>) -> Map {
     let needs_zone = layouts.iter().any(|layout| layout != "rfc3339" && !layout.starts_with("unix"));
     out.put_if_set("zone", zone.filter(|_| needs_zone).map(Yaml::text));
     out
-}
-
-impl Action {
-    /// Returns the action that gives a label, or another stored field, a further role.
-    pub(crate) fn copy(field: &str, role: &Role) -> Action {
-        let mut parser = Parser::new(Format::Regex("(?s)(?P<copied>.+)".to_owned()), Some(field.to_owned()));
-        parser.assign(role, "copied");
-        Action::Parse { parser: Some(parser), multiline: None }
-    }
 }

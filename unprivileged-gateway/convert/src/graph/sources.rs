@@ -1,6 +1,7 @@
 //! The sources of the graph: listeners, readers of logs, scrape jobs, profilers, and metrics of spans.
 
-use super::{Section, SourceName, free_name};
+use super::{Section, may_write};
+use crate::names::free_name;
 use crate::yaml_output::{Map, Yaml};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -160,6 +161,38 @@ impl fmt::Display for SourceId {
     }
 }
 
+/// A value of the field `source`, by which a destination selects records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum SourceName {
+    Otlp,
+    RemoteWrite,
+    Scrape,
+    Pods,
+    Lines(SourceId),
+    Pull,
+    Probe,
+    SpanMetrics,
+    /// The metrics that steps make.
+    Process,
+}
+
+impl fmt::Display for SourceName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            SourceName::Otlp => "otlp",
+            SourceName::RemoteWrite => "remote_write",
+            SourceName::Scrape => "scrape",
+            SourceName::Pods => "pods",
+            SourceName::Lines(SourceId { kind, name: Some(name) }) => return write!(f, "{}/{name}", kind.key()),
+            SourceName::Lines(SourceId { kind, name: None }) => kind.key(),
+            SourceName::Pull => "pull",
+            SourceName::Probe => "probe",
+            SourceName::SpanMetrics => "span_metrics",
+            SourceName::Process => "process",
+        })
+    }
+}
+
 /// What steps have done to the label `job` of a source that has no rules of its own.
 #[derive(Clone, Default)]
 pub(crate) enum Job {
@@ -197,7 +230,7 @@ impl Source {
     /// Returns whether its own rules may change or remove a label.
     pub(crate) fn may_write(&self, label: &str) -> bool {
         ["relabel", "metric_relabel"].iter().any(|key| match self.section.keys.get(key) {
-            Some(Yaml::List(rules)) => crate::read::features::relabel::may_write(rules, label),
+            Some(Yaml::List(rules)) => may_write(rules, label),
             _ => false,
         })
     }

@@ -1,7 +1,8 @@
 //! The steps of the graph, which become the stages of `process`. All records pass them in order.
 
 use super::conditions::with_joined_negations;
-use super::{Parser, Signal, Test, Tests, free_name};
+use super::{Format, Parser, Role, Signal, Test, Tests, may_write};
+use crate::names::free_name;
 use crate::value::Text;
 use crate::yaml_output::{Map, Yaml};
 use std::collections::BTreeSet;
@@ -48,6 +49,13 @@ pub(crate) enum Action {
 }
 
 impl Action {
+    /// Returns the action that gives a label, or another stored field, a further role.
+    pub(crate) fn copy(field: &str, role: &Role) -> Action {
+        let mut parser = Parser::new(Format::Regex("(?s)(?P<copied>.+)".to_owned()), Some(field.to_owned()));
+        parser.assign(role, "copied");
+        Action::Parse { parser: Some(parser), multiline: None }
+    }
+
     /// Returns whether it may change the line, or the label or metadata of this name.
     pub(crate) fn may_change(&self, name: &str) -> bool {
         let is_line = name == "line";
@@ -64,7 +72,7 @@ impl Action {
             Action::Delete(names) => !is_line && names.iter().any(|deleted| as_label(deleted) == name),
             Action::Keep(names) => !is_line && !names.iter().any(|kept| kept == name),
             Action::Recase(label, _) => !is_line && label == name,
-            Action::Relabel(rules) => !is_line && crate::read::features::relabel::may_write(rules, name),
+            Action::Relabel(rules) => !is_line && may_write(rules, name),
         }
     }
 }

@@ -153,7 +153,7 @@ fn put_action(step: &Step, out: &mut Map) {
         Action::Keep(names) => out.put("relabel", label_rule("labelkeep", names.iter().map(|name| exactly(name)))),
         Action::Delete(names) => out.put("relabel", label_rule("labeldrop", names.iter().map(|name| as_label(name)))),
         Action::Recase(name, action) => {
-            let mut rule = crate::read::features::relabel::replace(Some(name), name, None);
+            let mut rule = crate::features::relabel::replace(Some(name), name, None);
             rule.put("action", Yaml::word(action));
             out.put("relabel", Yaml::List(vec![rule.into()]));
         }

@@ -5,9 +5,9 @@
 //!
 //! Limitation: only remote write can remove it, and every scraped source must be able to have rules.
 
-use crate::graph::{DestinationKind, Flow, Graph, Signal, SourceName, Test, exactly};
-use crate::read::features::log_sources::marks::MARKER;
-use crate::read::features::relabel::{may_write, replace};
+use crate::features::log_sources::marks::MARKER;
+use crate::features::relabel::replace;
+use crate::graph::{DestinationKind, Flow, Graph, Signal, SourceName, Test, exactly, may_write};
 use crate::yaml_output::{Map, Yaml};
 
 pub(super) fn add_if_needed(graph: &mut Graph, flows: &mut [Flow]) {

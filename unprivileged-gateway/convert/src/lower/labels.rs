@@ -4,9 +4,9 @@
 //! labels that they may have lacked before, so an external label of such a name needs more than a copy.
 
 use crate::conversion::{Conversion, SourceSection};
+use crate::features::log_sources::marks::MARKER;
+use crate::features::steps::put;
 use crate::graph::{Action, ExternalLabels, POD_LABELS, Signal, SourceKind, Step, Tests, words};
-use crate::read::features::log_sources::marks::MARKER;
-use crate::read::features::process::put;
 use crate::report::ItemStatus;
 use crate::source::Position;
 use crate::value::Body;

@@ -41,7 +41,7 @@ const OF_CLUSTER: [SourceKind; 6] = [
 /// Completes the graph, and adds the commands that start the result to the report.
 pub(crate) fn complete(conversion: &mut Conversion) {
     name_containers(conversion);
-    crate::read::features::process::line_metrics::route(conversion);
+    crate::features::process::line_metrics::route(conversion);
     routes::split_by_address(&mut conversion.graph);
     report_instances(conversion);
     routes::resolve(conversion);

@@ -4,8 +4,8 @@
 //! One address and one `where` apply to all signals of a destination, so it is divided if its signals differ in either.
 
 use crate::conversion::{Conversion, SourceSection, slug};
+use crate::features::beside::LISTENER;
 use crate::graph::{Destination, Filter, Flow, Graph, Kept, Signal, SourceName, Tests, any_of, merged};
-use crate::read::features::beside::LISTENER;
 use crate::report::Cost;
 use crate::value::Body;
 

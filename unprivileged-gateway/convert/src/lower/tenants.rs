@@ -6,11 +6,11 @@
 
 use super::document::conditions;
 use crate::conversion::{Conversion, SourceSection};
+use crate::features::steps::put;
+use crate::features::tenants::{FIX, SENDER, setting, single_tenant, stored_name};
 use crate::graph::{
     Action, Choice, DestinationKind, Flow, Graph, Role, Signal, SourceKind, TenantValue, Test, Tests, merged, narrowed,
 };
-use crate::read::features::process::put;
-use crate::read::features::tenants::{FIX, SENDER, setting, single_tenant, stored_name};
 use crate::source::Position;
 use crate::value::{Body, Text};
 use crate::yaml_output::{Map, Yaml};

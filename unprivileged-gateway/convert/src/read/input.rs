@@ -3,14 +3,26 @@
 //! One conversion covers one program. Its files form one configuration, but of several in one file only the first is
 //! used. The others are reported as lost, unless they are the values of further releases.
 
-use crate::SourceFormat;
 use crate::conversion::Conversion;
 use crate::read::wrapped::{self, Found, Note, Program, Search, note};
-use crate::read::{prometheus, yaml_input};
 use crate::report::ItemStatus;
 use crate::source::{Files, Input, Position, SyntaxError};
-use crate::value::{Body, Value};
+use crate::tree;
+use crate::value::{Body, Text, Value};
+use crate::yaml_input;
 use std::path::Path;
+
+/// The program that the files are for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SourceFormat {
+    /// Grafana Alloy, or whichever program the content shows. Several files form one configuration.
+    Alloy,
+    /// Values of Grafana's `alloy` chart, which become values of our chart.
+    AlloyChart,
+    Prometheus,
+    Promtail,
+    Otelcol,
+}
 
 /// A configuration in YAML, and its start.
 pub(crate) type Document = (Position, Body);
@@ -111,16 +123,16 @@ pub(crate) fn documents(conversion: &mut Conversion, parts: Vec<Found>, dir: &Pa
         }
         if program == Program::Prometheus {
             let own = if wrapper.is_some() { Path::new("").into() } else { dir.join(&name).with_file_name("") };
-            prometheus::resolve(&mut body, &own);
+            resolve(&mut body, &own);
         }
         if program != Program::Prometheus || wrapper.is_some() {
             relative_paths(conversion, &name, &body);
         }
         match (all.first_mut(), body.0.as_slice()) {
-            (Some((_, first)), _) if program == Program::Otelcol => wrapped::merge(first, body, false),
+            (Some((_, first)), _) if program == Program::Otelcol => tree::merge(first, body, false),
             // This is one of the `scrape_config_files`, whose jobs get the defaults of the main file.
             (Some((_, first)), [only]) if program == Program::Prometheus && only.name == "scrape_configs" => {
-                if let Some(files) = wrapped::remove(first, "scrape_config_files") {
+                if let Some(files) = tree::remove(first, "scrape_config_files") {
                     let what = "the jobs of the other input files were added";
                     let fix = "check that you passed all files";
                     conversion.report.add(ItemStatus::Changed, files.at, &files.name, what, fix);
@@ -131,6 +143,32 @@ pub(crate) fn documents(conversion: &mut Conversion, parts: Vec<Found>, dir: &Pa
         }
     }
     all
+}
+
+/// Resolves paths relative to the file's directory, and parses variables in external labels, as Prometheus does.
+fn resolve(body: &mut Body, dir: &Path) {
+    for entry in &mut body.0 {
+        let name = entry.name.as_str();
+        let values = match &mut entry.value {
+            Value::List(items) => items.iter_mut().map(|item| &mut item.value).collect(),
+            Value::Map(labels) if name == "external_labels" => {
+                labels.0.iter_mut().map(|label| &mut label.value).collect()
+            }
+            value => vec![value],
+        };
+        for value in values {
+            match value {
+                Value::Map(inner) if !name.ends_with("labels") && !name.ends_with("params") => resolve(inner, dir),
+                Value::Text(text) if name == "external_labels" => {
+                    *value = yaml_input::of_external_label(text.opening())
+                }
+                Value::Text(text) if (name == "files" || name.ends_with("_file")) && !text.is_empty() => {
+                    *text = Text::from(dir.join(text.opening()).display().to_string());
+                }
+                _ => {}
+            }
+        }
+    }
 }
 
 /// Reports the relative paths whose start cannot be known: a working directory, or the mount of a ConfigMap.

@@ -5,14 +5,12 @@
 
 use crate::connections;
 use crate::conversion::{Conversion, SourceSection, slug};
+use crate::features::kubernetes::discovery::role_job;
+use crate::features::{access, scrape_job};
 use crate::graph::{Destination, DestinationKind, SourceKind};
-use crate::read::features::kubernetes::discovery::role_job;
-use crate::read::features::{access, scrape_job};
 use crate::read::input::Document;
-use crate::read::yaml_input;
 use crate::value::{Body, Setting, Text, Value};
 use crate::yaml_output::{Map, Yaml};
-use std::path::Path;
 
 /// Prometheus' default interval.
 const INTERVAL: &str = "1m";
@@ -21,32 +19,6 @@ const PORT: &str = "9090";
 pub(crate) fn convert(conversion: &mut Conversion, documents: &[Document]) {
     for (at, body) in documents {
         whole(conversion, SourceSection { id: "prometheus.yml", at: *at, body });
-    }
-}
-
-/// Resolves paths relative to the file's directory, and parses variables in external labels, as Prometheus does.
-pub(crate) fn resolve(body: &mut Body, dir: &Path) {
-    for entry in &mut body.0 {
-        let name = entry.name.as_str();
-        let values = match &mut entry.value {
-            Value::List(items) => items.iter_mut().map(|item| &mut item.value).collect(),
-            Value::Map(labels) if name == "external_labels" => {
-                labels.0.iter_mut().map(|label| &mut label.value).collect()
-            }
-            value => vec![value],
-        };
-        for value in values {
-            match value {
-                Value::Map(inner) if !name.ends_with("labels") && !name.ends_with("params") => resolve(inner, dir),
-                Value::Text(text) if name == "external_labels" => {
-                    *value = yaml_input::of_external_label(text.opening())
-                }
-                Value::Text(text) if (name == "files" || name.ends_with("_file")) && !text.is_empty() => {
-                    *text = Text::from(dir.join(text.opening()).display().to_string());
-                }
-                _ => {}
-            }
-        }
     }
 }
 
@@ -72,8 +44,8 @@ fn whole(conversion: &mut Conversion, part: SourceSection<'_>) {
     for (at, remote) in part.each("remote_write").enumerate() {
         remote_write(conversion, remote, at, &external);
     }
-    crate::read::features::otlp::prometheus_receiver(conversion, part);
-    crate::read::features::ports::replace_targets(conversion, part, PORT);
+    crate::features::otlp::prometheus_receiver(conversion, part);
+    crate::features::ports::replace_targets(conversion, part, PORT);
     if part.body.peek("remote_write").is_none() {
         let fix = "name the Prometheus that keeps storing them, as in `--send-to http://localhost:9090`";
         conversion.lost(part, part.at, "Prometheus stored the samples itself, but the gateway only forwards them", fix);
@@ -121,7 +93,7 @@ fn has_values(value: &Value) -> bool {
     match value {
         Value::List(items) => items.iter().any(|item| has_values(&item.value)),
         Value::Map(body) => body.0.iter().filter(counts).any(|entry| has_values(&entry.value)),
-        value => !crate::read::wrapped::is_unset(value),
+        value => !crate::tree::is_unset(value),
     }
 }
 

@@ -5,18 +5,19 @@
 //! `process`, which all logs pass. If there are several jobs, these get a condition that matches only the job's lines.
 
 use crate::connections;
-use crate::conversion::{Conversion, SourceSection, as_text, slug};
+use crate::conversion::{Conversion, SourceSection, slug};
+use crate::features::log_files;
+use crate::features::log_sources::marks::INDISTINCT;
+use crate::features::log_sources::{self, Sources, docker, journal, push, syslog};
+use crate::features::process::context::StageContext;
+use crate::features::process::lines::stage;
+use crate::features::process::pipeline::Pipeline;
+use crate::features::{access, beside, ports};
 use crate::graph::{Destination, DestinationKind, FileSelection, Tests};
-use crate::read::features::kubernetes::pods::Reader;
-use crate::read::features::log_files;
-use crate::read::features::log_sources::marks::INDISTINCT;
-use crate::read::features::log_sources::{self, Sources, docker, journal, push, syslog};
-use crate::read::features::process::lines::{StageContext, stage};
-use crate::read::features::process::pipeline::Pipeline;
-use crate::read::features::{access, beside, ports};
+use crate::pod_sources::Reader;
 use crate::read::input::Document;
 use crate::source::Position;
-use crate::value::{Setting, Text};
+use crate::value::{Setting, Text, as_text};
 use crate::yaml_output::Map;
 use std::collections::BTreeSet;
 
@@ -74,7 +75,7 @@ pub(crate) fn instances(conversion: &mut Conversion, all: &[SourceSection<'_>], 
         }
     }
     beside(conversion, &others);
-    crate::read::features::kubernetes::pod_selection::write(conversion);
+    crate::features::kubernetes::pod_selection::write(conversion);
     // The condition for one set of files depends on the labels of all others, which the stages may set.
     let pipelines: Vec<Pipeline> = jobs.iter().map(|job| pipeline(conversion, job, &jobs)).collect();
     for (job, pipeline) in jobs.iter().zip(pipelines).filter(|(_, pipeline)| !pipeline.is_empty()) {

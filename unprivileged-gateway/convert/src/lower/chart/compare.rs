@@ -3,13 +3,13 @@
 //! The new summary is read from the written values after Helm's merge with the chart's defaults, so it does not depend
 //! on what the conversion meant to write. Limitation: it models the charts' templates, and does not render them.
 
-use super::service::{OWN_PORT, peek};
-use crate::conversion::{Conversion, SourceSection, as_text};
+use super::service::OWN_PORT;
+use crate::conversion::{Conversion, SourceSection};
 use crate::graph::{Graph, SourceKind};
-use crate::read::wrapped::{find, list, merge};
-use crate::read::yaml_input;
 use crate::report::Cost;
-use crate::value::{Body, Node, Setting};
+use crate::tree::{find, list, merge, peek};
+use crate::value::{Body, Node, Setting, as_text};
+use crate::yaml_input;
 use crate::yaml_output::Map;
 use std::collections::BTreeSet;
 

@@ -12,13 +12,13 @@ pub(crate) mod shared;
 mod unconverted;
 mod workloads;
 
-use crate::conversion::{Conversion, SourceSection, as_text};
+use crate::conversion::{Conversion, SourceSection};
 use crate::graph::{DestinationKind, Graph, ProbeFiles, Source, SourceKind};
-use crate::lower::verified;
-use crate::read::wrapped::{has_helm_template, list};
+use crate::lower::verify::verified;
 use crate::report::Cost;
 use crate::source::Position;
-use crate::value::{Body, Node, Value};
+use crate::tree::{has_helm_template, list};
+use crate::value::{Body, Node, Value, as_text};
 use crate::yaml_output::{Map, Yaml};
 use unconverted::report_unread;
 use workloads::Workloads;

@@ -2,13 +2,12 @@
 //!
 //! Invariant: a path of the node is mounted only if the new configuration reads it, and then it is read-only.
 
-use super::service::peek;
 use super::unconverted::{report_ignored, report_unread};
 use super::{OldValues, as_yaml, copy};
 use crate::conversion::{Conversion, SourceSection};
 use crate::graph::ProbeFiles;
-use crate::read::wrapped::{find, list};
 use crate::report::Cost;
+use crate::tree::{find, list, peek};
 use crate::value::Value;
 use crate::yaml_output::{Map, Yaml};
 

@@ -1,11 +1,11 @@
 //! Converts the ways by which other programs reach the old release: its Service, its host ports and its Ingress.
 
 use super::{OldValues, copy, report_unread};
-use crate::conversion::{Conversion, SourceSection, as_text};
+use crate::conversion::{Conversion, SourceSection};
 use crate::graph::{Graph, Source, SourceKind};
-use crate::read::wrapped::{find, list};
 use crate::report::Cost;
-use crate::value::{Body, Text};
+use crate::tree::{find, list, peek};
+use crate::value::{Text, as_text};
 use crate::yaml_output::{Map, Yaml};
 
 /// The default ports of Alloy's own server, and of the Faro receiver to which the Ingress of its chart leads.
@@ -22,10 +22,6 @@ const SPEC_KEYS: [&str; 6] = [
     "internalTrafficPolicy",
 ];
 const INTERNAL: &str = "service.beta.kubernetes.io/azure-load-balancer-internal";
-
-pub(super) fn peek(body: &Body, path: &str) -> Option<Text> {
-    as_text(&find(body, path)?.value).filter(|text| !text.is_empty())
-}
 
 pub(super) fn of_collector(conversion: &mut Conversion, old: OldValues<'_>, graph: &Graph, out: &mut Map) {
     if !former(conversion, old, graph, out) {

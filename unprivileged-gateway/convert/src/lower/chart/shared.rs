@@ -6,7 +6,7 @@
 //! so that its credentials are not mounted on every node.
 
 use super::releases::is_enabled;
-use crate::graph::free_name;
+use crate::names::free_name;
 use crate::yaml_output::{Map, Yaml};
 
 /// The keys of a Loki destination that apply only to records in the form of OTLP.

@@ -1,10 +1,9 @@
 //! Reports the values of the old chart that nothing has converted.
 
 use super::OldValues;
-use super::service::peek;
 use crate::conversion::{Conversion, SourceSection};
-use crate::read::wrapped::{is_unset, list};
 use crate::report::ItemStatus;
+use crate::tree::{is_unset, list, peek};
 use crate::value::{Body, Setting};
 use crate::yaml_output::Map;
 use std::collections::BTreeSet;

@@ -3,13 +3,13 @@
 //! Those for the host, its containers and the Agent itself are built in. Another one becomes its standalone exporter if
 //! that has a flag for each of its settings. Otherwise it stays in the Agent, which sends its series to the gateway.
 
-use crate::conversion::{Conversion, SourceSection, as_text, slug};
+use crate::conversion::{Conversion, SourceSection, slug};
+use crate::features::exporters::built_in::{self, BuiltIn, CONTAINERS, HOST, OWN};
+use crate::features::exporters::{self, Identity};
+use crate::features::{beside, relabel, scrape_job};
 use crate::graph::{Flow, Signal, SourceKind, SourceName};
-use crate::read::features::exporters::built_in::{self, BuiltIn, CONTAINERS, HOST, OWN};
-use crate::read::features::exporters::{self, Identity};
-use crate::read::features::{beside, relabel, scrape_job};
 use crate::source::Position;
-use crate::value::{Setting, Text, Value};
+use crate::value::{Setting, Text, Value, as_text};
 use crate::yaml_output::{Map, Yaml};
 use std::collections::BTreeSet;
 

@@ -97,9 +97,9 @@ fn logs(conversion: &mut Conversion, part: SourceSection<'_>, events: Option<Sou
     if let Some(events) = events.map(|events| SourceSection { id: "eventhandler", ..events }) {
         let name = conversion.plain(events, "logs_instance").or(Some("default".to_owned()));
         let instance = names.iter().position(|other| *other == name).map_or(part, |at| instances[at]);
-        let sources = crate::read::features::log_sources::events::agent(conversion, events);
+        let sources = crate::features::log_sources::events::agent(conversion, events);
         sources.connect(&mut conversion.graph, events, &promtail::destinations(instance, &instances, global));
     }
     promtail::instances(conversion, &instances, global);
-    conversion.finish(part, &[("positions_directory", crate::read::features::log_files::POSITIONS)]);
+    conversion.finish(part, &[("positions_directory", crate::features::log_files::POSITIONS)]);
 }

@@ -3,35 +3,18 @@
 //! Its sources send to the gateway, which then processes their records like all others. Unknown exporters get
 //! their records from a destination.
 
-use super::AlloyConversion;
-use super::graph::{Component, ComponentGraph};
+use super::graph::{Component, ComponentGraph, is_output};
+use super::state::{AlloyConversion, Beside};
 use crate::conversion::Conversion;
+use crate::features::beside;
+use crate::features::exporters;
+use crate::features::log_sources::Sources;
 use crate::graph::Signal;
-use crate::read::features::beside;
-use crate::read::features::exporters;
-use crate::read::features::log_sources::Sources;
 use crate::value::Text;
 use crate::yaml_output::{Map, Yaml};
-use std::collections::BTreeSet;
 
 /// The address of Alloy's HTTP server. The gateway has taken over its default port.
 const ADDRESS: &str = "127.0.0.1:12346";
-
-#[derive(Default)]
-pub(super) struct Beside {
-    /// The components that stay in Alloy.
-    pub(super) components: BTreeSet<usize>,
-    /// The lines of its file.
-    lines: Vec<String>,
-    outputs: usize,
-    exports_otlp: bool,
-}
-
-/// Returns whether a component gets its records from the gateway.
-pub(super) fn is_output(kind: &str) -> bool {
-    let known = ["otlp", "otlphttp", "loki", "prometheus", "debug", "logging"];
-    kind.strip_prefix("otelcol.exporter.").is_some_and(|name| !known.contains(&name))
-}
 
 /// Returns the label of a component in the new file, which has no modules. That of a module's component includes the
 /// module, so that it stays unique.

@@ -3,8 +3,8 @@
 //! Components are identified by their index in the graph. A *transparent* processor, such as `batch`, changes no
 //! record, so its neighbours count as connected.
 
-use super::graph::ComponentGraph;
-use super::{AlloyConversion, DEBUG_OUTPUTS};
+use super::graph::{ComponentGraph, DEBUG_OUTPUTS};
+use super::state::AlloyConversion;
 use crate::connections::{check, is_transparent};
 use crate::graph::Signal;
 use std::collections::BTreeSet;

@@ -1,30 +1,16 @@
 //! Converts the components that become destinations.
 
-use super::graph::{Component, ComponentGraph};
-use super::{AlloyConversion, beside, settings};
+use super::graph::{Component, ComponentGraph, destination_kind, is_output};
+use super::state::AlloyConversion;
+use super::{beside, settings};
 use crate::conversion::{Conversion, SourceSection, slug};
-use crate::graph::{Destination, DestinationId, DestinationKind, free_name};
-use crate::read::features::access::SENDING;
-use crate::read::features::{access, otlp, relabel};
+use crate::features::access::SENDING;
+use crate::features::{access, otlp, relabel};
+use crate::graph::{Destination, DestinationId, DestinationKind};
+use crate::names::free_name;
 use crate::value::{Setting, Value};
 use crate::yaml_output::{Map, Yaml};
 use std::collections::BTreeSet;
-
-/// Returns the kind of destination that a component becomes.
-fn kind_of(kind: &str) -> Option<DestinationKind> {
-    Some(match kind {
-        "loki.write" => DestinationKind::Loki,
-        "prometheus.remote_write" => DestinationKind::RemoteWrite,
-        "pyroscope.write" => DestinationKind::Pyroscope,
-        "otelcol.exporter.otlp" | "otelcol.exporter.otlphttp" => DestinationKind::Otlp,
-        _ if beside::is_output(kind) => DestinationKind::Otlp,
-        _ => return None,
-    })
-}
-
-pub(super) fn is_destination(kind: &str) -> bool {
-    kind_of(kind).is_some()
-}
 
 /// Returns the destinations that the endpoints of each component become. An OTLP exporter is its own only endpoint.
 pub(super) fn places(graph: &ComponentGraph) -> Vec<Vec<DestinationId>> {
@@ -36,7 +22,7 @@ pub(super) fn places(graph: &ComponentGraph) -> Vec<Vec<DestinationId>> {
         DestinationId { kind, name }
     };
     let one = |part: &Component| {
-        let Some(kind) = kind_of(&part.kind) else { return Vec::new() };
+        let Some(kind) = destination_kind(&part.kind) else { return Vec::new() };
         let label = slug(&part.label);
         if kind == DestinationKind::Otlp {
             return vec![free(kind, None, &label)];
@@ -172,7 +158,7 @@ fn exporter(alloy: &mut AlloyConversion<'_>, at: usize, to: &mut Destination) {
     to.signals = alloy.graph.arriving(at).collect();
     to.has_series = alloy.graph.gets_series(at);
     super::processors::put_sampling(alloy, at, to);
-    if beside::is_output(&alloy.graph.components[at].kind) {
+    if is_output(&alloy.graph.components[at].kind) {
         return beside::output(alloy, at, to.keys());
     }
     let conversion = &mut alloy.conversion;

@@ -4,6 +4,9 @@
 
 use crate::value::{Text, Value};
 
+/// The variable that stands for `constants.hostname` until `Flat::name_host` has run.
+pub(super) const KERNEL_HOSTNAME: &str = "constants.hostname";
+
 /// Returns the precedence of an operator, or `None` if the sign is not an operator.
 pub(super) fn precedence(sign: &str) -> Option<u8> {
     Some(match sign {
@@ -83,7 +86,7 @@ pub(super) fn field(value: Value, name: String) -> Value {
     let computed = || Value::Opaque("a field of a computed value".to_owned());
     match value {
         Value::Reference(path) if path == ["constants"] && name == "hostname" => {
-            Value::Text(Text::variable(super::modules::KERNEL_HOSTNAME.to_owned()))
+            Value::Text(Text::variable(KERNEL_HOSTNAME.to_owned()))
         }
         // One of several targets must not be mistaken for all of them.
         Value::Reference(ref path) if is_targets(&value) && path[1] != "exporter" => computed(),

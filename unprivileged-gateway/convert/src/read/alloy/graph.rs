@@ -1,12 +1,15 @@
-//! The graph of components, by `forward_to` and `output`, for each signal.
+//! The graph of components, by `forward_to` and `output`, for each signal, and the role of each kind of component.
 //!
 //! It finds sources and destinations that are not connected. A computed edge is reported as lost.
 
 use crate::conversion::SourceSection;
-use crate::graph::{Signal, SourceKind};
+use crate::graph::{DestinationKind, Signal, SourceKind};
 use crate::source::Position;
 use crate::value::{Body, Value};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// The components that print the records that they get.
+pub(super) const DEBUG_OUTPUTS: [&str; 3] = ["otelcol.exporter.debug", "otelcol.exporter.logging", "loki.echo"];
 
 /// Whether components of this kind lie between sources and destinations.
 pub(super) fn is_step(kind: &str) -> bool {
@@ -21,9 +24,31 @@ pub(super) fn is_step(kind: &str) -> bool {
         || matches!(kind, "otelcol.receiver.loki" | "otelcol.receiver.prometheus")
 }
 
+/// Returns whether a component gets its records from the gateway.
+pub(super) fn is_output(kind: &str) -> bool {
+    let known = ["otlp", "otlphttp", "loki", "prometheus", "debug", "logging"];
+    kind.strip_prefix("otelcol.exporter.").is_some_and(|name| !known.contains(&name))
+}
+
+/// Returns the kind of destination that a component becomes.
+pub(super) fn destination_kind(kind: &str) -> Option<DestinationKind> {
+    Some(match kind {
+        "loki.write" => DestinationKind::Loki,
+        "prometheus.remote_write" => DestinationKind::RemoteWrite,
+        "pyroscope.write" => DestinationKind::Pyroscope,
+        "otelcol.exporter.otlp" | "otelcol.exporter.otlphttp" => DestinationKind::Otlp,
+        _ if is_output(kind) => DestinationKind::Otlp,
+        _ => return None,
+    })
+}
+
+pub(super) fn is_destination(kind: &str) -> bool {
+    destination_kind(kind).is_some()
+}
+
 /// Returns the section that a connector of this kind becomes, if it is supported.
 pub(super) fn connector_section(kind: &str) -> Option<SourceKind> {
-    kind.strip_prefix("otelcol.connector.").and_then(crate::read::features::connectors::section_of)
+    kind.strip_prefix("otelcol.connector.").and_then(crate::features::connectors::section_of)
 }
 
 /// A block such as `loki.write "default" { ... }`.
@@ -73,7 +98,7 @@ impl ComponentGraph {
 
     fn connect(&mut self, from: usize) {
         let Component { kind, body, .. } = &self.components[from];
-        if super::beside::is_output(kind) {
+        if is_output(kind) {
             return;
         }
         let mut edges = Vec::new();

@@ -4,10 +4,9 @@
 //! would be larger than [`RESULT_BYTES_MAX`], becomes [`Value::Opaque`].
 
 use super::evaluate::{field, is_spliced};
-use crate::conversion::as_text;
-use crate::read::yaml_input;
 use crate::source::Position;
-use crate::value::{Body, Node, Piece, Setting, Text, Value};
+use crate::value::{Body, Node, Piece, Setting, Text, Value, as_text};
+use crate::yaml_input;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};

@@ -1,15 +1,14 @@
 //! Converts the receivers of OTLP and remote write, and the sources of logs.
 
-use super::AlloyConversion;
+use super::state::AlloyConversion;
 use super::targets::TargetOrigin;
 use crate::conversion::{SourceSection, slug};
+use crate::features::log_files;
+use crate::features::log_sources::marks::INDISTINCT;
+use crate::features::log_sources::{self, Sources};
+use crate::features::{filelog, otlp};
 use crate::graph::{FileSelection, POD_FILES};
-use crate::read::features::kubernetes::pod_selection;
-use crate::read::features::kubernetes::pods::Reader;
-use crate::read::features::log_files;
-use crate::read::features::log_sources::marks::INDISTINCT;
-use crate::read::features::log_sources::{self, Sources};
-use crate::read::features::{filelog, otlp};
+use crate::pod_sources::{Reader, Selection};
 use crate::value::{Body, Value};
 
 /// The maximum number of listeners of one component, each of which gets a copy of its rules.
@@ -28,7 +27,7 @@ pub(super) fn otlp(alloy: &mut AlloyConversion<'_>, at: usize) {
 
 pub(super) fn remote_write(alloy: &mut AlloyConversion<'_>, at: usize) {
     let part = alloy.part(at);
-    crate::read::features::remote_write_receiver::alloy(&mut alloy.conversion, part);
+    crate::features::remote_write_receiver::alloy(&mut alloy.conversion, part);
 }
 
 pub(super) fn files(alloy: &mut AlloyConversion<'_>, at: usize) {
@@ -126,7 +125,7 @@ pub(super) fn api_logs(alloy: &mut AlloyConversion<'_>, at: usize) {
         sources.add(&log_sources::picked_pods(conversion, part, feed.part, &feed.rules, Reader::Api));
     }
     if !sources.has_pods() {
-        conversion.pod_selection.0.push(pod_selection::Selection::all(part, Reader::Api));
+        conversion.pod_selection.0.push(Selection::all(part, Reader::Api));
         sources.pods = conversion.pod_selection.latest();
     }
     log_sources::pods(conversion, part);

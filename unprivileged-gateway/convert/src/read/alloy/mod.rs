@@ -1,7 +1,7 @@
 //! Converts Grafana Alloy's configuration.
 //!
 //! It builds the [`graph`] of the components, then converts sources, processors and destinations. The paths through
-//! that graph become flows.
+//! that graph become flows. This file calls the modules in turn, and they write to the [`state`].
 
 mod beside;
 mod connections;
@@ -14,62 +14,25 @@ mod log_inputs;
 mod modules;
 mod operator;
 mod parse;
+mod placement;
 mod processors;
 mod profiles;
 mod scrape;
 mod settings;
 mod stages;
+mod state;
 mod targets;
 
-use crate::conversion::{Conversion, SourceSection, slug};
-use crate::graph::{DestinationId, Flow, Signal, SourceId, SourceKind, SourceName, Test};
-use crate::read::features::connectors;
-use crate::read::features::log_sources::Sources;
-use crate::source::Position;
-use crate::yaml_output::{Map, Yaml};
-use graph::{Component, ComponentGraph};
+use crate::conversion::Conversion;
+use crate::features::connectors;
+use crate::graph::{Flow, Signal, SourceKind, SourceName};
+use graph::{ComponentGraph, DEBUG_OUTPUTS};
 use modules::Flat;
 pub(crate) use modules::expand;
 pub(crate) use processors::advice;
+use state::AlloyConversion;
 use std::collections::{BTreeMap, BTreeSet};
 use targets::Tracker;
-
-/// The maximum number of components. The largest generated configurations have a few hundred.
-const COMPONENTS_MAX: usize = 1_000;
-
-/// The components that print the records that they get.
-const DEBUG_OUTPUTS: [&str; 3] = ["otelcol.exporter.debug", "otelcol.exporter.logging", "loki.echo"];
-
-struct AlloyConversion<'a> {
-    conversion: Conversion,
-    graph: &'a ComponentGraph,
-    tracker: Tracker<'a>,
-    /// The jobs or sets of files of each source, by the source's index in the graph.
-    jobs: BTreeMap<usize, Vec<SourceId>>,
-    /// The sources that have become built-in ones, such as `scrape.host`. They have no rules.
-    built_in_jobs: Vec<(usize, SourceId)>,
-    /// What each source of logs other than OTLP became, by its index in the graph.
-    log_sources: BTreeMap<usize, Sources>,
-    /// The destinations that each component becomes.
-    places: Vec<Vec<DestinationId>>,
-    /// The keys that steps have moved to each destination.
-    moved: BTreeMap<DestinationId, Map>,
-    /// The components that also get data from modules and loops that were not expanded, which the graph does not show.
-    fed_by_modules: BTreeSet<usize>,
-    /// The labels of logs that are set at the destination.
-    fixed: BTreeSet<String>,
-    /// The steps that run at the destination. No later step can become a stage, because stages run before them.
-    late: Vec<usize>,
-    /// The `otelcol.exporter.loki` that has become the stage `line`.
-    entries_from: Option<usize>,
-    /// The components that have been handled.
-    done: BTreeSet<usize>,
-    beside: beside::Beside,
-    /// The targets of the exporters that have been replaced, by their index in the graph.
-    exporters: BTreeMap<usize, crate::read::features::exporters::Targets>,
-    /// The first component with clustered targets.
-    clustered: Option<SourceSection<'a>>,
-}
 
 pub(crate) fn convert(Flat { components, globals, unexpanded }: Flat, mut conversion: Conversion) -> Conversion {
     for entry in &globals {
@@ -98,7 +61,7 @@ pub(crate) fn convert(Flat { components, globals, unexpanded }: Flat, mut conver
     alloy.conversion
 }
 
-impl<'a> AlloyConversion<'a> {
+impl AlloyConversion<'_> {
     fn run(&mut self) {
         for at in 0..self.graph.components.len() {
             settings::secrets(&mut self.conversion, self.graph, at);
@@ -111,7 +74,7 @@ impl<'a> AlloyConversion<'a> {
             self.source(at);
         }
         beside::inputs(self);
-        crate::read::features::kubernetes::pod_selection::write(&mut self.conversion);
+        crate::features::kubernetes::pod_selection::write(&mut self.conversion);
         log_inputs::operators(self);
         processors::convert(self);
         for at in 0..self.graph.components.len() {
@@ -125,10 +88,6 @@ impl<'a> AlloyConversion<'a> {
         if let Some(part) = self.clustered.filter(|_| !self.conversion.is_in_chart()) {
             settings::cluster(&mut self.conversion, part);
         }
-    }
-
-    fn part(&self, at: usize) -> SourceSection<'a> {
-        self.graph.part(at)
     }
 
     /// Converts a source whose data reaches a known destination.
@@ -161,36 +120,6 @@ impl<'a> AlloyConversion<'a> {
         }
         self.done.insert(at);
         convert(self, at);
-    }
-
-    /// Returns the destinations that a component's data reaches.
-    fn ends(&self, at: usize, signal: Option<Signal>) -> BTreeSet<usize> {
-        let reached = self.graph.reached(&[at], signal);
-        reached.into_iter().filter(|end| destinations::is_destination(&self.graph.components[*end].kind)).collect()
-    }
-
-    /// Whether a component's records reach a destination, or a connector that makes metrics of them.
-    fn is_used(&self, at: usize, signal: Signal) -> bool {
-        self.graph.reached(&[at], Some(signal)).into_iter().any(|end| {
-            let kind = &self.graph.components[end].kind;
-            destinations::is_destination(kind) || (signal == Signal::Traces && graph::connector_section(kind).is_some())
-        })
-    }
-
-    fn note_clustering(&mut self, part: SourceSection<'a>) -> bool {
-        let on = part.below("clustering").and_then(|inner| self.conversion.flag(inner, "enabled")) == Some(true);
-        self.clustered = self.clustered.or(on.then_some(part));
-        on
-    }
-
-    /// Derives a name for a job or destination from the component's label.
-    fn name(&self, at: usize) -> String {
-        slug(&self.graph.components[at].label)
-    }
-
-    /// Returns the positions of the destinations that a signal reaches from a component.
-    fn end_positions(&self, at: usize, signal: Signal) -> BTreeSet<Position> {
-        self.ends(at, Some(signal)).into_iter().map(|end| self.graph.components[end].at).collect()
     }
 
     /// Replaces the components that print records with the local view, if all their sources were converted.
@@ -255,14 +184,6 @@ impl<'a> AlloyConversion<'a> {
         }
     }
 
-    /// Returns the condition on `job` that the series of a source meet, if it is known.
-    fn job_mark(&self, source: usize) -> Option<Test> {
-        let jobs = self.jobs.get(&source).filter(|_| self.graph.components[source].kind == "prometheus.scrape");
-        let built_in = self.built_in_jobs.iter().filter(|(at, _)| *at == source).map(|(_, id)| id);
-        let ids = jobs.into_iter().flatten().chain(built_in);
-        Flow::job_test(ids.filter_map(|id| self.conversion.graph.sources.get(id)))
-    }
-
     /// Reports the components that were not converted, and the settings that nothing has read.
     fn rest(&mut self) {
         const SKIPPED: &str = "it was skipped, because it is connected to nothing that was converted";
@@ -275,17 +196,16 @@ impl<'a> AlloyConversion<'a> {
             let is_secret = conversion.kept.contains_key(part.id);
             let is_read = is_secret && part.body.0.iter().any(|entry| entry.is_handled());
             let is_unconnected = match () {
-                () if destinations::is_destination(kind) || graph::is_step(kind) => !graph.has_source(at),
-                () if is(&SOURCES) => !graph
-                    .reached(&[at], None)
-                    .iter()
-                    .any(|end| destinations::is_destination(&graph.components[*end].kind)),
+                () if graph::is_destination(kind) || graph::is_step(kind) => !graph.has_source(at),
+                () if is(&SOURCES) => {
+                    !graph.reached(&[at], None).iter().any(|end| graph::is_destination(&graph.components[*end].kind))
+                }
                 () => is_secret || is(&HELPERS) || graph::connector_section(kind).is_some(),
             };
             if self.tracker.used.contains(&at) || is_read && is(&["otelcol.auth."]) {
                 conversion.not_needed(part, "was merged into the component that uses it");
             } else if self.beside.components.contains(&at) {
-                crate::read::features::beside::follows(conversion, part);
+                crate::features::beside::follows(conversion, part);
             } else if is_unconnected && !is_read {
                 conversion.unconnected(part, SKIPPED);
             } else if !is_read {
@@ -318,8 +238,4 @@ fn connector(alloy: &mut AlloyConversion<'_>, at: usize) {
     let dropping: Vec<usize> = (0..graph.components.len()).filter(drops).collect();
     let follows_drops = graph.reached(&dropping, Some(Signal::Traces)).contains(&at);
     connectors::convert(&mut alloy.conversion, graph.part(at), section, follows_drops);
-}
-
-fn list(items: impl IntoIterator<Item = Yaml>) -> Yaml {
-    Yaml::List(items.into_iter().collect())
 }

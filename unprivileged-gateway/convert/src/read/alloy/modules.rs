@@ -5,17 +5,19 @@
 //! evaluated where they are used, so the order of blocks does not matter. Depth and total size are limited. Modules are
 //! read from files and strings only, never from the network.
 
+use super::evaluate::{self, KERNEL_HOSTNAME};
 use super::graph::Component;
 use super::library::{self, VALUE_BYTES, size};
 use super::parse::{self, Expression, Operand, Statement, Statements, Step};
-use super::{COMPONENTS_MAX, evaluate};
-use crate::conversion::as_text;
 use crate::report::{ItemStatus, Report};
 use crate::source::{Files, Input, Position, ReadFiles, SyntaxError};
-use crate::value::{Body, Node, Setting, Text, Value};
+use crate::value::{Body, Node, Setting, Text, Value, as_text};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+
+/// The maximum number of components. The largest generated configurations have a few hundred.
+const COMPONENTS_MAX: usize = 1_000;
 
 /// The maximum nesting of modules, imports and loops.
 const SCOPES_DEPTH_MAX: usize = 16;
@@ -37,9 +39,6 @@ pub(crate) struct Flat {
     /// The arguments of modules and loops that could not be expanded. They may send data to any component named here.
     pub(super) unexpanded: Vec<Value>,
 }
-
-/// The variable that stands for `constants.hostname` until [`Flat::name_host`] has run.
-pub(super) const KERNEL_HOSTNAME: &str = "constants.hostname";
 
 impl Flat {
     /// Replaces the variable HOSTNAME with `variable`. In the gateway, HOSTNAME is what `constants.hostname` was.

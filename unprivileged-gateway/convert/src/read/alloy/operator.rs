@@ -1,11 +1,11 @@
 //! Converts `prometheus.operator.*`: the components for ServiceMonitors, PodMonitors, Probes and ScrapeConfigs.
 
-use super::AlloyConversion;
 use super::scrape::INTERVAL;
+use super::state::AlloyConversion;
 use crate::conversion::{Conversion, SourceSection};
+use crate::features::kubernetes::discovery::api_server;
+use crate::features::scrape_job::{self, section};
 use crate::graph::SourceKind;
-use crate::read::features::kubernetes::discovery::api_server;
-use crate::read::features::scrape_job::{self, section};
 use crate::report::Cost;
 use crate::value::Text;
 use crate::yaml_output::{Map, Yaml, can_be_unquoted};
@@ -27,7 +27,7 @@ pub(super) fn convert(alloy: &mut AlloyConversion<'_>, at: usize) {
     let namespaces = conversion.texts(part, "namespaces");
     // An empty name stands for all namespaces.
     if !namespaces.is_empty() && !namespaces.iter().any(Text::is_empty) {
-        out.put("namespaces", super::list(namespaces.into_iter().map(Yaml::Text)));
+        out.put("namespaces", Yaml::list(namespaces.into_iter().map(Yaml::Text)));
     }
     out.put_if_set("selector", part.below("selector").and_then(|block| selector(conversion, block)).map(Yaml::Text));
     defaults(conversion, part, &mut out);

@@ -4,17 +4,17 @@
 //! other data does; or to `process`, which all records pass, with a condition if only some of them passed the step. If
 //! no condition distinguishes those, the step is reported as lost.
 
-use super::AlloyConversion;
-use super::graph::is_step;
+use super::graph::{Component, DEBUG_OUTPUTS, is_destination, is_step};
+use super::placement::{Placement, place};
 use super::stages::{in_process, processed, scope, stamped};
-use crate::conversion::SourceSection;
-use crate::graph::{Action, Destination, DestinationId, DestinationKind, Signal, SourceId, SourceKind};
-use crate::read::features::kubernetes::{attributes, metadata};
-use crate::read::features::process::scope::APPLIES_TO_SUBSET;
-use crate::read::features::process::{otel, put};
-use crate::read::features::relabel::{self, Rule};
-use crate::read::features::tail_sampling;
-use crate::value::Text;
+use super::state::AlloyConversion;
+use crate::features::kubernetes::{attributes, metadata};
+use crate::features::process::otel;
+use crate::features::process::scope::APPLIES_TO_SUBSET;
+use crate::features::relabel::{self, Rule};
+use crate::features::steps::put;
+use crate::features::tail_sampling;
+use crate::graph::{Action, Destination, DestinationKind, Signal, SourceKind};
 use crate::yaml_output::{Map, Yaml};
 
 /// The maximum number of rules that are copied to destinations and jobs in total.
@@ -31,19 +31,10 @@ const REPORTS: [&str; 5] = [
 
 const SAMPLER: &str = "otelcol.processor.tail_sampling";
 
-/// Where a step can be moved without changing its effect.
-enum Placement {
-    /// All data of these destinations passes the step.
-    Destinations(Vec<DestinationId>),
-    /// Only these jobs pass it.
-    Jobs(Vec<SourceId>),
-    Nowhere,
-}
-
 /// Returns the advice for an unsupported component.
 pub(crate) fn advice(kind: &str) -> &'static str {
     match kind {
-        "loki.secretfilter" | "otelcol.processor.redaction" => crate::read::features::process::UNHIDDEN,
+        "loki.secretfilter" | "otelcol.processor.redaction" => crate::features::process::UNHIDDEN,
         _ if kind.starts_with("otelcol.connector.") => "run it in a collector behind the gateway",
         _ if kind.starts_with("mimir.") || kind.starts_with("loki.rules.") => {
             "sync the rules from a CI pipeline, with mimirtool or lokitool"
@@ -52,7 +43,7 @@ pub(crate) fn advice(kind: &str) -> &'static str {
         _ if kind.starts_with("loki.source.") || kind.starts_with("otelcol.receiver.") => {
             "keep it in Alloy, with the components that follow it"
         }
-        _ if super::DEBUG_OUTPUTS.contains(&kind) => "add `local_view: {}` to see recent records in the web UI",
+        _ if DEBUG_OUTPUTS.contains(&kind) => "add `local_view: {}` to see recent records in the web UI",
         _ if kind.starts_with("faro.") => "send to the backend directly, or as OTLP",
         _ => "check whether it is still needed",
     }
@@ -83,14 +74,12 @@ pub(super) fn convert(alloy: &mut AlloyConversion<'_>) {
                     now sent as they are";
                 alloy.conversion.lost(part, part.at, what, "remove `| json` and that label from your queries");
             }
-            "otelcol.receiver.prometheus" => {
-                crate::read::features::scrape_job::report_otlp_form(&mut alloy.conversion, part)
-            }
+            "otelcol.receiver.prometheus" => crate::features::scrape_job::report_otlp_form(&mut alloy.conversion, part),
             "otelcol.receiver.loki" => {
                 alloy.conversion.not_needed(part, "is not needed, because its data is routed automatically")
             }
             "otelcol.processor.deltatocumulative" if ends_in_remote_write(alloy, at) => {
-                crate::read::features::process::otel::deltas(&mut alloy.conversion, part)
+                crate::features::process::otel::deltas(&mut alloy.conversion, part)
             }
             // Its destinations convert it.
             SAMPLER => {}
@@ -117,64 +106,6 @@ pub(super) fn put_sampling(alloy: &mut AlloyConversion<'_>, end: usize, to: &mut
 
 fn ends_in_remote_write(alloy: &AlloyConversion<'_>, step: usize) -> bool {
     alloy.ends(step, None).iter().all(|end| alloy.graph.components[*end].kind == "prometheus.remote_write")
-}
-
-/// Returns whether all data of a destination must pass this step.
-fn is_gate(alloy: &AlloyConversion<'_>, step: usize, end: usize) -> bool {
-    let before = |at: &usize| alloy.graph.only_before(*at);
-    // A path longer than the number of components is a cycle.
-    std::iter::successors(Some(end), before).take(alloy.graph.components.len()).any(|at| at == step)
-}
-
-fn place(alloy: &AlloyConversion<'_>, at: usize) -> Placement {
-    let ends = alloy.ends(at, None);
-    if ends.iter().all(|end| is_gate(alloy, at, *end) && !alloy.fed_by_modules.contains(end)) {
-        let places = ends.iter().flat_map(|end| &alloy.places[*end]);
-        return Placement::Destinations(places.cloned().collect());
-    }
-    let source = alloy.graph.only_before(at).filter(|source| alloy.graph.only_after(*source, at));
-    // The built-in jobs have no rules.
-    let source = source.filter(|source| alloy.built_in_jobs.iter().all(|(at, _)| at != source));
-    match source.and_then(|source| alloy.jobs.get(&source)) {
-        Some(jobs) => Placement::Jobs(jobs.clone()),
-        None => Placement::Nowhere,
-    }
-}
-
-impl Placement {
-    fn is_before(&self, kind: DestinationKind) -> bool {
-        matches!(self, Placement::Destinations(ends) if ends.iter().all(|end| end.kind == kind))
-    }
-
-    fn is_after(&self, is_wanted: fn(SourceKind) -> bool) -> bool {
-        matches!(self, Placement::Jobs(jobs) if jobs.iter().all(|job| is_wanted(job.kind)))
-    }
-
-    /// Returns the paths of its destinations or jobs.
-    fn paths(&self) -> Vec<String> {
-        match self {
-            Placement::Destinations(ends) => ends.iter().map(DestinationId::to_string).collect(),
-            Placement::Jobs(jobs) => jobs.iter().map(SourceId::to_string).collect(),
-            Placement::Nowhere => Vec::new(),
-        }
-    }
-
-    /// Changes the keys of each of its destinations or jobs.
-    fn edit(self, alloy: &mut AlloyConversion<'_>, change: impl Fn(&mut Map)) {
-        match self {
-            Placement::Destinations(ends) => {
-                for end in ends {
-                    change(alloy.moved.entry(end).or_default());
-                }
-            }
-            Placement::Jobs(jobs) => {
-                for job in jobs {
-                    change(alloy.conversion.graph.sources.entry(job).keys());
-                }
-            }
-            Placement::Nowhere => {}
-        }
-    }
 }
 
 /// Returns the destinations of one kind that a step leads to.
@@ -239,38 +170,6 @@ fn relabelled_in_process(alloy: &mut AlloyConversion<'_>, step: usize, rules: Ve
     }
 }
 
-/// Returns whether the step is followed only by Loki destinations that get no other logs.
-pub(super) fn is_before_destinations(alloy: &AlloyConversion<'_>, step: usize) -> bool {
-    place(alloy, step).is_before(DestinationKind::Loki)
-}
-
-/// Writes static labels to the Loki destinations or file sets that the step applies to.
-pub(super) fn fixed_labels(
-    alloy: &mut AlloyConversion<'_>,
-    step: usize,
-    part: SourceSection<'_>,
-    labels: Vec<(String, Text)>,
-) {
-    if labels.is_empty() {
-        return;
-    }
-    let placement = place(alloy, step);
-    let key = if placement.is_before(DestinationKind::Loki) {
-        alloy.fixed.extend(labels.iter().map(|(name, _)| name.clone()));
-        "external_labels"
-    } else if placement.is_after(SourceKind::is_labelled) {
-        "labels"
-    } else {
-        let what = "its static labels apply to only some of the logs";
-        return alloy.conversion.lost(part, part.at, what, "add them to `external_labels` if all logs may have them");
-    };
-    placement.edit(alloy, |keys| {
-        for (name, value) in &labels {
-            keys.at(&[key]).put(name, Yaml::Text(value.clone()));
-        }
-    });
-}
-
 /// Whether steps follow an `otelcol.exporter.loki`, which all OTLP logs and no other records pass.
 fn needs_entries(alloy: &AlloyConversion<'_>, step: usize) -> bool {
     let graph = alloy.graph;
@@ -281,7 +180,7 @@ fn needs_entries(alloy: &AlloyConversion<'_>, step: usize) -> bool {
         .filter(|at| !alloy.ends(*at, logs).is_empty())
         .partition(|at| !alloy.log_sources.contains_key(at));
 
-    let is_end = |part: &super::Component| super::destinations::is_destination(&part.kind);
+    let is_end = |part: &Component| is_destination(&part.kind);
     is_edited && graph.pass_all(step, Signal::Logs, &otlp, is_end) && !graph.reached(&others, logs).contains(&step)
 }
 
@@ -328,8 +227,7 @@ fn as_series(alloy: &mut AlloyConversion<'_>, step: usize) {
         }
     }
     if alloy.conversion.flag(part, "resource_to_telemetry_conversion") == Some(true) {
-        destinations_after(alloy, step, DestinationKind::RemoteWrite)
-            .edit(alloy, crate::read::features::otlp::promote_all);
+        destinations_after(alloy, step, DestinationKind::RemoteWrite).edit(alloy, crate::features::otlp::promote_all);
     }
     alloy.conversion.finish(part, &[("gc_frequency", "is not needed"), ("honor_metadata", "is not needed")]);
     let what = "the name of a metric may change if it has a colon, or if its unit has a slash";

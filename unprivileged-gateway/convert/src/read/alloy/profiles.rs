@@ -1,14 +1,14 @@
 //! Converts the sources of profiles: pprof endpoints, eBPF sampling, and pushes from SDKs.
 
-use super::AlloyConversion;
+use super::state::AlloyConversion;
 use super::targets::{Feed, TargetOrigin};
 use crate::conversion::{Conversion, SourceSection, slug};
+use crate::features::defaults::Defaults;
+use crate::features::kubernetes::discovery::role_job;
+use crate::features::kubernetes::pod_selection::put_jobs;
+use crate::features::kubernetes::pods::for_profiles;
+use crate::features::{access, relabel, scrape_job};
 use crate::graph::SourceKind;
-use crate::read::features::defaults::Defaults;
-use crate::read::features::kubernetes::discovery::role_job;
-use crate::read::features::kubernetes::pod_selection::put_jobs;
-use crate::read::features::kubernetes::pods::for_profiles;
-use crate::read::features::{access, relabel, scrape_job};
 use crate::report::Cost;
 use crate::value::Text;
 use crate::yaml_output::{Map, Yaml};
@@ -148,7 +148,7 @@ fn program(conversion: &mut Conversion, part: SourceSection<'_>, target: SourceS
     };
 
     let mut out = Map::default();
-    out.put("targets", super::list([Yaml::Text(address)]));
+    out.put("targets", Yaml::list([Yaml::Text(address)]));
     // Alloy gives this name to a target without one.
     out.at(&["labels"]).put("service_name", Yaml::text("unspecified"));
     for entry in target.body.0.iter().filter(|entry| entry.name != "__address__") {

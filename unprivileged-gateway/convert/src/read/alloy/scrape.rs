@@ -1,14 +1,14 @@
 //! Converts scrape components to scrape jobs.
 
-use super::AlloyConversion;
+use super::state::AlloyConversion;
 use super::targets::{Feed, TargetOrigin};
 use crate::conversion::{Conversion, SourceSection};
+use crate::features::defaults::Defaults;
+use crate::features::exporters::{self, Identity, built_in};
+use crate::features::kubernetes::compare::{self, Consumer};
+use crate::features::kubernetes::discovery::role_job;
+use crate::features::{relabel, scrape_job};
 use crate::graph::SourceKind;
-use crate::read::features::defaults::Defaults;
-use crate::read::features::exporters::{self, Identity, built_in};
-use crate::read::features::kubernetes::compare::{self, Consumer};
-use crate::read::features::kubernetes::discovery::role_job;
-use crate::read::features::{relabel, scrape_job};
 use crate::value::Text;
 use crate::yaml_output::{Map, Yaml};
 use std::collections::BTreeMap;
@@ -79,7 +79,7 @@ pub(super) fn scrape(alloy: &mut AlloyConversion<'_>, at: usize) {
     let stem = alloy.name(at);
     for group in groups.into_values() {
         let mut out = Map::default();
-        out.put("targets", super::list(group.addresses.into_iter().map(Yaml::Text)));
+        out.put("targets", Yaml::list(group.addresses.into_iter().map(Yaml::Text)));
         out.add(&common);
         out.add(&group.settings);
         scrape_job::fit_times(&mut alloy.conversion, part, &mut out);
@@ -189,7 +189,7 @@ fn by_name<'a>(conversion: &mut Conversion, feed: &Feed<'a>, groups: &mut BTreeM
 
 fn in_files(conversion: &mut Conversion, part: SourceSection<'_>) -> Option<Map> {
     let mut out = Map::default();
-    out.put("paths", super::list(conversion.texts(part, "files").into_iter().map(Yaml::Text)));
+    out.put("paths", Yaml::list(conversion.texts(part, "files").into_iter().map(Yaml::Text)));
     conversion.finish(part, &[("refresh_interval", "is always 5s")]);
     Some(out)
 }

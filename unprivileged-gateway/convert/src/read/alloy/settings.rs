@@ -2,8 +2,8 @@
 
 use super::graph::ComponentGraph;
 use crate::conversion::{Conversion, ExportedSecret, SourceSection};
+use crate::features::access;
 use crate::graph::Section;
-use crate::read::features::access;
 use crate::report::ItemStatus;
 use crate::value::{Body, Setting, Value};
 use crate::yaml_output::{Map, Yaml};

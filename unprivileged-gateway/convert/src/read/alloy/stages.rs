@@ -3,17 +3,22 @@
 //! All records pass `process`, so a step for one branch needs a condition ([`mod@scope`]), such as the `job` of files
 //! or series. Without one, a filter can become the `where` of its destinations, and any other step is reported as lost.
 
-use super::AlloyConversion;
-use super::processors::{fixed_labels, is_before_destinations};
-use crate::conversion::SourceSection;
-use crate::graph::{Action, Branch, FILE_LABELS, JOURNAL_LABELS, POD_LABELS, Signal, SourceKind, Tests};
-use crate::read::features::log_sources::Sources;
-use crate::read::features::process::lines::{StageContext, is_label, stage, stages};
-use crate::read::features::process::pipeline::Pipeline;
-use crate::read::features::process::scope::{self, APPLIES_TO_SUBSET, RecordSource, Scope};
-use crate::read::features::process::{otel, put};
-use crate::read::features::relabel::{self, Rule};
-use crate::read::features::tenants;
+use super::graph::{Component, is_destination};
+use super::placement::{fixed_labels, is_before_destinations};
+use super::state::AlloyConversion;
+use crate::conversion::{Conversion, SourceSection};
+use crate::features::log_sources::Sources;
+use crate::features::process::context::{StageContext, is_label};
+use crate::features::process::lines::{stage, stages};
+use crate::features::process::otel;
+use crate::features::process::pipeline::Pipeline;
+use crate::features::process::scope::{self, APPLIES_TO_SUBSET, RecordSource, Scope};
+use crate::features::relabel::{self, Rule};
+use crate::features::steps::put;
+use crate::features::tenants;
+use crate::graph::{
+    Action, Branch, Choice, FILE_LABELS, JOURNAL_LABELS, POD_LABELS, Signal, SourceKind, TenantValue, Test, Tests,
+};
 use crate::value::{Setting, Value};
 use crate::yaml_output::Yaml;
 use std::collections::BTreeSet;
@@ -29,7 +34,7 @@ pub(super) fn scope(alloy: &AlloyConversion<'_>, step: usize, signal: Signal) ->
     if only_feeds_connectors && !precedes_all_connectors(alloy, step) {
         return Err(APPLIES_TO_SUBSET.to_owned());
     }
-    let is_end = |part: &super::Component| super::destinations::is_destination(&part.kind);
+    let is_end = |part: &Component| is_destination(&part.kind);
     let carries = |at: &usize| alloy.done.contains(at) && !alloy.ends(*at, Some(signal)).is_empty();
     let sources: Vec<usize> = graph.sources().filter(carries).collect();
     if graph.pass_all(step, signal, &sources, is_end) {
@@ -45,7 +50,7 @@ pub(super) fn scope(alloy: &AlloyConversion<'_>, step: usize, signal: Signal) ->
 
 fn precedes_all_connectors(alloy: &AlloyConversion<'_>, step: usize) -> bool {
     let graph = alloy.graph;
-    let is_connector = |part: &super::Component| super::graph::connector_section(&part.kind).is_some();
+    let is_connector = |part: &Component| super::graph::connector_section(&part.kind).is_some();
     let receivers: Vec<usize> = graph.sources().filter(|at| !is_connector(&graph.components[*at])).collect();
     graph.pass_all(step, Signal::Traces, &receivers, is_connector)
 }
@@ -202,7 +207,7 @@ pub(super) fn stamped(alloy: &mut AlloyConversion<'_>, step: usize) {
             relabel::mark_read(rule);
             // The rules before it form a stage of their own, so that the choice sees their result.
             put_rules(alloy, step, &scope, std::mem::take(&mut rules));
-            tenants::of_rule(&mut alloy.conversion, rule, read, scope.clone());
+            choose_tenant(&mut alloy.conversion, rule, read, scope.clone());
             continue;
         }
         if read.as_ref().is_some_and(|read| read.sources.iter().any(|name| name == "job")) {
@@ -260,6 +265,33 @@ fn put_rules(alloy: &mut AlloyConversion<'_>, step: usize, scope: &Result<Tests,
         let stem = alloy.name(step);
         put(&mut alloy.conversion, part, &stem, Signal::Logs, chosen, &Action::Relabel(rules));
     }
+}
+
+/// Converts a rule that writes [`tenants::LABEL`]: a copy of a label, or a constant under one condition at most.
+fn choose_tenant(
+    conversion: &mut Conversion,
+    part: SourceSection<'_>,
+    rule: Option<Rule>,
+    scope: Result<Tests, String>,
+) {
+    let is_stored = |name: &String| is_label(conversion, name) || conversion.has_unknown_labels;
+    let rule = rule.filter(|rule| rule.action == "replace" && rule.sources.len() <= 1);
+    let (value, chosen) = match rule.filter(|rule| rule.sources.iter().all(is_stored)) {
+        Some(rule) if rule.sources.iter().any(|name| rule.copies(&[name])) => {
+            (TenantValue::Label(rule.sources[0].clone()), Tests::new())
+        }
+        Some(Rule { sources, regex, replacement, .. }) if !replacement.is_empty() && !replacement.contains('$') => {
+            (TenantValue::Name(replacement.into()), sources.into_iter().map(|name| Test::new(name, &*regex)).collect())
+        }
+        _ => {
+            let what = "the tenant is neither a constant nor a label of the lines";
+            return conversion.lost(part, part.at, what, tenants::FIX);
+        }
+    };
+    let id = part.id.to_owned();
+    let stage = conversion.graph.steps.count();
+    conversion.kept(part, "tenant");
+    conversion.graph.tenants.choices.push(Choice { id, at: part.at, value, chosen, scope, stage, routes: None });
 }
 
 /// Converts a processor to stages, for each signal that reaches it.

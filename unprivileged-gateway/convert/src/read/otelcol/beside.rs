@@ -4,8 +4,8 @@
 //! replaced.
 
 use crate::conversion::{Conversion, SourceSection};
+use crate::features::beside;
 use crate::graph::{Destination, Signal};
-use crate::read::features::beside;
 use crate::yaml_output::{Map, Yaml};
 
 pub(super) const PROGRAM: &str = "an OpenTelemetry Collector";

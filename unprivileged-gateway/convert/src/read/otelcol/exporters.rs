@@ -2,9 +2,9 @@
 
 use super::{LOCAL, kind, stem};
 use crate::conversion::{Conversion, SourceSection};
+use crate::features::access::SENDING;
+use crate::features::{access, listener, otlp};
 use crate::graph::{Destination, DestinationKind, Signal};
-use crate::read::features::access::SENDING;
-use crate::read::features::{access, listener, otlp};
 use crate::value::{Text, Value};
 use crate::yaml_output::{Map, Yaml};
 
@@ -127,7 +127,7 @@ fn offer(conversion: &mut Conversion, part: SourceSection<'_>, root: SourceSecti
 
 /// Returns the rule that removes a constant label from `target_info`, which the Collector did not give it.
 fn omit(label: &str) -> Yaml {
-    let mut rule = crate::read::features::relabel::replace(Some("__name__"), label, Some(Yaml::text("")));
+    let mut rule = crate::features::relabel::replace(Some("__name__"), label, Some(Yaml::text("")));
     rule.put("regex", Yaml::text("target_info"));
     rule.into()
 }
@@ -176,7 +176,7 @@ fn credentials(conversion: &mut Conversion, auth: SourceSection<'_>, root: Sourc
                 access::put_set_header(conversion, one, out);
             }
         }
-        "azureauth" | "azure_auth" => crate::read::features::azure::put_extension(conversion, extension, out),
+        "azureauth" | "azure_auth" => crate::features::azure::put_extension(conversion, extension, out),
         "oauth2client" => {
             out.put("oauth2", access::oauth2(conversion, extension));
             conversion.finish(extension, &[("timeout", "is not needed"), ("expiry_buffer", "is not needed")]);

@@ -9,17 +9,17 @@ mod pipelines;
 mod receivers;
 mod routing;
 
-use crate::conversion::{Conversion, SourceSection, as_text, slug};
+use crate::conversion::{Conversion, SourceSection, slug};
+use crate::features::kubernetes::{attributes, metadata};
+use crate::features::log_sources::Sources;
+use crate::features::log_sources::marks::INDISTINCT;
+use crate::features::process::otel;
+use crate::features::process::scope::RecordSource;
+use crate::features::{connectors, count, filelog, ports, tail_sampling};
 use crate::graph::{Destination, Flow, Signal, SourceName, Tests};
-use crate::read::features::kubernetes::{attributes, metadata};
-use crate::read::features::log_sources::Sources;
-use crate::read::features::log_sources::marks::INDISTINCT;
-use crate::read::features::process::otel;
-use crate::read::features::process::scope::RecordSource;
-use crate::read::features::{connectors, count, filelog, ports, tail_sampling};
 use crate::read::input::Document;
 use crate::source::Position;
-use crate::value::{Body, Piece, Setting, Text, Value};
+use crate::value::{Body, Piece, Setting, Text, Value, as_text};
 use beside::Collector;
 use exporters::{add_destination, exporter, otlp_destination};
 use pipelines::{Path, Pipeline};
@@ -98,7 +98,7 @@ fn whole(conversion: &mut Conversion, root: SourceSection<'_>) {
     for one in connectors {
         service.connector(conversion, one);
     }
-    crate::read::features::kubernetes::pod_selection::write(conversion);
+    crate::features::kubernetes::pod_selection::write(conversion);
     operators(conversion, &service.file_logs, is_only_receiver);
     pipelines::processors(conversion, processors, paths, &service.origins);
     for one in connectors.iter().filter(|one| kind(&one.entry.name) == count::KIND) {
@@ -176,7 +176,7 @@ impl<'a> Service<'a> {
         let others: BTreeSet<&str> = self.paths.iter().map(|path| &*path.receiver).filter(is_otlp).collect();
         Signal::OF_OTLP.iter().all(|signal| {
             let own = self.ends(receiver, *signal);
-            others.iter().all(|other| crate::read::features::beside::can_share(&own, &self.ends(other, *signal)))
+            others.iter().all(|other| crate::features::beside::can_share(&own, &self.ends(other, *signal)))
         })
     }
 
@@ -207,7 +207,7 @@ impl<'a> Service<'a> {
                 for signal in signals {
                     self.collector.add_input(signal, name);
                 }
-                crate::read::features::beside::report(conversion, part, kind(name), beside::PROGRAM);
+                crate::features::beside::report(conversion, part, kind(name), beside::PROGRAM);
             }
         }
         self.origins.insert(name, origin.unwrap_or(RecordSource::Otlp));
@@ -256,7 +256,7 @@ impl<'a> Service<'a> {
         if !exporter(conversion, part, name, to.clone(), self.root) {
             self.collector.add_output(name, &mut to);
             add_destination(conversion, part, to);
-            crate::read::features::beside::report(conversion, part, kind(name), beside::PROGRAM);
+            crate::features::beside::report(conversion, part, kind(name), beside::PROGRAM);
         }
     }
 

@@ -6,10 +6,10 @@
 use super::{Component, LOCAL, kind, stem};
 use crate::connections;
 use crate::conversion::{Conversion, SourceSection};
+use crate::features::process::otel;
+use crate::features::process::scope::{self, RecordSource, Scope};
+use crate::features::{connectors, count, tail_sampling};
 use crate::graph::{Branch, Signal};
-use crate::read::features::process::otel;
-use crate::read::features::process::scope::{self, RecordSource, Scope};
-use crate::read::features::{connectors, count, tail_sampling};
 use crate::source::Position;
 use crate::value::Text;
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,9 +2,9 @@
 
 use super::{kind, stem};
 use crate::conversion::{Conversion, SourceSection};
+use crate::features::process::scope::RecordSource;
+use crate::features::{log_sources, otlp};
 use crate::graph::{Flow, Signal, SourceKind, SourceName};
-use crate::read::features::process::scope::RecordSource;
-use crate::read::features::{log_sources, otlp};
 use crate::read::prometheus;
 use crate::report::Cost;
 use crate::source::Position;
@@ -36,7 +36,7 @@ pub(super) fn receiver(
         "prometheus" => {
             conversion.not_needed(part, "became the scrape jobs of its `config`");
             if let Some(config) = part.below("config") {
-                crate::read::features::scrape_job::report_otlp_form(conversion, part);
+                crate::features::scrape_job::report_otlp_form(conversion, part);
                 let empty = Body::default();
                 let global = config.below("global").unwrap_or(SourceSection { body: &empty, ..config });
                 let common = prometheus::job_defaults(conversion, global);
@@ -77,7 +77,7 @@ pub(super) fn receiver(
                 }
             }
             conversion.finish(part, &[("initial_delay", "is not needed")]);
-            crate::read::features::scrape_job::section(conversion, part, SourceKind::Host, out);
+            crate::features::scrape_job::section(conversion, part, SourceKind::Host, out);
             conversion.changed(
                 part,
                 "host metrics use node-exporter's names",
@@ -85,7 +85,7 @@ pub(super) fn receiver(
             );
         }
         "prometheusremotewrite" | "prometheus_remote_write" => {
-            crate::read::features::remote_write_receiver::collector(conversion, part, &find);
+            crate::features::remote_write_receiver::collector(conversion, part, &find);
             conversion.graph.flows.push(Flow::new(part, Signal::Metrics, SourceName::RemoteWrite, to));
             return Some(RecordSource::RemoteWrite);
         }

@@ -5,8 +5,8 @@
 
 use super::pipelines::{Pipeline, position};
 use crate::conversion::{Conversion, SourceSection};
+use crate::features::process::ottl;
 use crate::graph::{Action, Branch, Test, are_disjoint};
-use crate::read::features::process::ottl;
 use crate::value::Text;
 
 /// The maximum number of routes. Each has a condition for every route before it.

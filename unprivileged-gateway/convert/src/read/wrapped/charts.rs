@@ -4,13 +4,12 @@
 //! The charts' defaults are described here by their effect. Those that cannot be are reported as lost.
 
 use super::deployment_values::{self, COLLECTOR_KEYS, PROMTAIL_DEPLOYMENT, PROMTAIL_KEYS};
-use super::tree::{find, find_mut, is_unset, list, merge, remove, text};
 use super::{Found, Note, Program, RENDER, Search, Searched, note, rest, with_hint};
-use crate::conversion::as_text;
-use crate::read::yaml_input::{self, exact};
 use crate::report::ItemStatus;
 use crate::source::Position;
-use crate::value::{Body, Node, Setting, Text, Value};
+use crate::tree::{entry, find, find_mut, has_helm_template, is_unset, list, merge, remove, text};
+use crate::value::{Body, Node, Setting, Text, Value, as_text};
+use crate::yaml_input::{self, exact};
 use std::collections::BTreeSet;
 
 /// The maximum nesting of umbrella charts.
@@ -398,10 +397,6 @@ fn omit_default_receivers(at: Position, defaults: &mut Body, written: &Body) -> 
     (!omitted.is_empty()).then(|| note(ItemStatus::Changed, at, "values", what, fix))
 }
 
-pub(super) fn entry(name: &str, at: Position, value: Value) -> Setting {
-    Setting::new(name.to_owned(), String::new(), at, value)
-}
-
 /// Reports the keys below a path that are set and not known.
 fn unknown(values: &Body, path: &str, is_known: impl Fn(&str) -> bool) -> Vec<Note> {
     let all = find(values, path).and_then(Setting::body).into_iter().flat_map(|body| &body.0);
@@ -461,16 +456,6 @@ pub(super) fn listen_on_all_addresses(config: &mut Body, at: Position) {
             }
         }
     }
-}
-
-/// Returns whether a text has an action that only Helm can render, unlike those of a stage's template.
-pub(crate) fn has_helm_template(text: &str) -> bool {
-    let is_helm = |action: &str| {
-        let action = action.split("}}").next().unwrap_or_default().trim_start_matches([' ', '-']);
-        action.starts_with(['`', '"'])
-            || [".Values", ".Release", ".Chart", "include "].iter().any(|it| action.contains(it))
-    };
-    text.split("{{").skip(1).any(is_helm)
 }
 
 /// Reports the strings that Helm would have rendered.

@@ -1,9 +1,8 @@
 //! Brings the values of the charts of the OpenTelemetry Collector and of Promtail into the form of Alloy's, from which
 //! ours are written.
 
-use super::charts::entry;
-use super::tree::{find, is_unset, merge, text};
 use crate::source::Position;
+use crate::tree::{entry, find, is_unset, merge, text};
 use crate::value::{Body, Node, Text, Value};
 
 /// The keys that both charts have, with their paths in Alloy's.

@@ -4,13 +4,11 @@
 //! Limitation: the workload must be the only one that mounts a ConfigMap or Secret of that name, as a volume of its
 //! own.
 
-use super::charts::entry;
 use super::deployment_values::put;
-use super::tree::{find, items, list, text};
 use super::{Program, Search};
-use crate::conversion::as_text;
 use crate::source::Position;
-use crate::value::{Body, Node, Setting, Value};
+use crate::tree::{entry, find, items, list, text};
+use crate::value::{Body, Node, Setting, Value, as_text};
 use std::cmp::Reverse;
 
 /// The paths in a workload, in its container and in its Service, each with its path in Alloy's values.

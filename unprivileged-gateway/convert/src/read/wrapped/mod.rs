@@ -7,16 +7,13 @@
 mod charts;
 mod deployment_values;
 mod manifests;
-mod tree;
 
-use crate::read::yaml_input::{self, exact, typed};
 use crate::report::ItemStatus;
 use crate::source::{Files, Position, SyntaxError};
+use crate::tree::{find, is_unset, items, text};
 use crate::value::{Body, Node, Setting, Value};
+use crate::yaml_input::{self, exact, typed};
 use base64::Engine;
-pub(crate) use charts::has_helm_template;
-pub(crate) use tree::{find, is_unset, list, merge, remove};
-use tree::{items, text};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Program {
