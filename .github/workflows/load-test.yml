@@ -15,7 +15,7 @@ jobs:
   load-test:
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - name: Load test
         env:
           KUBECONFIG: ${{ runner.temp }}/kubeconfig
@@ -31,5 +31,5 @@ jobs:
       - if: always() && hashFiles('results/summary.md') != ''
         run: cat results/summary.md >>"$GITHUB_STEP_SUMMARY"
       - if: always()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with: { name: load-test, path: results }

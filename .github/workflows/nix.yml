@@ -20,9 +20,9 @@ jobs:
     continue-on-error: ${{ matrix.nixpkgs == 'stable' && github.ref_type == 'tag' }}
     timeout-minutes: 240
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with: { persist-credentials: false }
-      - uses: cachix/install-nix-action@v31
+      - uses: cachix/install-nix-action@v32
       - name: Use the newest stable branch
         if: matrix.nixpkgs == 'stable'
         run: |

@@ -12,7 +12,7 @@ jobs:
     runs-on: ubuntu-24.04
     outputs: { steps: "${{ steps.list.outputs.steps }}" }
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: make chart-archive TAG="$GITHUB_REF_NAME"
       - id: list
         run: echo "steps=$(scripts/test-all.sh --list | jq -cRn '[inputs]')" >>"$GITHUB_OUTPUT"
@@ -24,11 +24,11 @@ jobs:
       matrix: { step: "${{ fromJSON(needs.plan.outputs.steps) }}" }
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v4
-        # The chart's upgrade test reads the chart of an earlier release from the history.
+      - uses: actions/checkout@v7
+        # The tests of compatibility read the last release from the history.
         with: { fetch-depth: 0 }
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --component clippy,rustfmt
-      - uses: cachix/install-nix-action@v31
+      - uses: cachix/install-nix-action@v32
       - run: sudo --preserve-env env PATH="$PATH" make test-all STEP=${{ matrix.step }}
 
   flake:
@@ -41,13 +41,13 @@ jobs:
     runs-on: ${{ matrix.runner }}
     permissions: { contents: read, packages: write }
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - name: Packages, against the C library of Debian 12
         run: |
           docker run --rm -v "$PWD:/bulkhead" -w /bulkhead -e SOURCE_DATE_EPOCH="$(git log -1 --format=%ct)" "rust:$RUSTUP_TOOLCHAIN-bookworm" make dist static
           mkdir out && cp target/dist/*.deb target/dist/*.tar.gz out && cp target/dist/bulkhead.cdx.json out/bulkhead-${{ matrix.arch }}.cdx.json
           cp target/dist/gateway.profdata out/gateway-${{ matrix.arch }}.profdata
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with: { name: "${{ matrix.arch }}", path: out }
       - name: Images
         run: |
@@ -63,9 +63,9 @@ jobs:
       matrix: { runner: [ ubuntu-24.04, ubuntu-24.04-arm ] }
     runs-on: ${{ matrix.runner }}
     steps:
-      - uses: actions/checkout@v4
-      - uses: cachix/install-nix-action@v31
-      - uses: cachix/cachix-action@v16
+      - uses: actions/checkout@v7
+      - uses: cachix/install-nix-action@v32
+      - uses: cachix/cachix-action@v17
         with: { name: "${{ vars.CACHIX_CACHE }}", authToken: "${{ secrets.CACHIX_AUTH_TOKEN }}" }
       - run: nix build .#gateway .#probe
 
@@ -74,9 +74,9 @@ jobs:
     runs-on: ubuntu-24.04
     permissions: { contents: write, packages: write, id-token: write }
     steps:
-      - uses: actions/checkout@v4
-      - uses: sigstore/cosign-installer@v3
-      - uses: actions/download-artifact@v4
+      - uses: actions/checkout@v7
+      - uses: sigstore/cosign-installer@v4.1.2
+      - uses: actions/download-artifact@v8
         with: { path: target/dist, merge-multiple: true }
       - run: make chart-archive
       - name: Images and chart

@@ -14,14 +14,14 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
-        # The chart's upgrade test reads the chart of an earlier release from the history.
+      - uses: actions/checkout@v7
+        # The tests of compatibility read the last release from the history.
         with: { fetch-depth: 0, persist-credentials: false }
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --component clippy,rustfmt
-      - uses: actions/setup-python@v6
+      - uses: actions/setup-python@v7
         with: { python-version-file: .python-version }
-      - uses: actions/setup-node@v6
+      - uses: actions/setup-node@v7
         with: { node-version: 26 }
-      - uses: cachix/install-nix-action@v31
+      - uses: cachix/install-nix-action@v32
       # The jobs share no build, so `make test` keeps its own profile.
       - run: sudo --preserve-env env PATH="$PATH" PROFILE=quick .ci/run ${{ matrix.target }}
