@@ -31,7 +31,7 @@ crates() {
     enqueue_programs "$CRATES" --ignored "${LONG_TESTS[@]/#/--skip=}"
 }
 
-# Checks compatibility with the commands, keys, routes, metrics and storage directories of earlier releases.
+# Checks the commands, keys, routes and metrics of the last release, and the storage directories of all releases.
 compatibility() {
     need zstd zstd "unpacking storage directories" && need openssl openssl "the storage tests' certificates" || return 1
     provide BULKHEAD_LIBFAKETIME unpacked libfaketime "usr/lib/$(uname -m)-linux-gnu/faketime/libfaketimeMT.so.1"

@@ -1,101 +1,107 @@
-"""Lists the interface of the current programs, in the format of the releases' `*.txt` files.
+"""Compares the generated descriptions of the interface with those of the last release.
 
-Everything is read from the running programs, and nothing from their sources. The entries that need a running
-gateway come from served.py.
+Other tests check that these files match the programs.
 """
 
 import json
 import re
-from collections.abc import Iterator
-from pathlib import Path
+from collections.abc import Callable, Iterator
+from fnmatch import fnmatchcase
 
-from backends import Backends
-from served import served_entries
-from testkit.net import Json, free_address
-from testkit.process import output, run
-from testkit.programs import write_json
+from testkit.checks import expect
+from testkit.last_release import ROOT, release_commit
+from testkit.net import Json
+from testkit.process import output
 
-HERE = Path(__file__).parent
-
-
-def command_line(bin_dir: Path, *words: str) -> Iterator[str]:
-    """Yields entries such as `verb gateway wal`, `flag gateway run --storage` and `variable BULKHEAD_STORAGE`."""
-    command = " ".join(words)
-    text = output(bin_dir / words[0], *words[1:], "--help")
-    yield f"verb {command}"
-    for pattern in (r"^ +(?:-\w, )?(--[a-z][\w-]*)", r"^ +(-\w)\b"):
-        yield from (f"flag {command} {flag}" for flag in re.findall(pattern, text, re.M))
-    yield from (f"variable {variable}" for variable in re.findall(r"\[env:\s+(\w+)", text))
-    listing = re.search(r"^Commands:\n(.*?)(?:\n\n|\Z)", text, re.S | re.M)
-    for name in re.findall(r"^  (?!help\b)(\w[\w-]*)", listing[1], re.M) if listing else []:
-        yield from command_line(bin_dir, *words, name)
+# The entries that are gone on purpose, with the reason for each. `*` matches any text. A release empties this list.
+REMOVED: dict[str, str] = {}
 
 
-def is_hidden(bin_dir: Path, entry: str) -> bool:
-    """Returns whether the entry is a command or flag that works although `--help` does not show it."""
-    kind, program, *words = entry.split()
-    if kind == "flag":
-        result = run(bin_dir / program, *words[:-1], f"{words[-1]}=x", "--help")
-        return not re.search("unexpected argument|unrecognized", result.stderr)
-    return kind == "verb" and run(bin_dir / program, *words, "--help").returncode == 0
+def schema_entries(document: Json, node: Json, path: str, parents: tuple[str, ...] = ()) -> Iterator[str]:
+    """Yields the path of each key, and `PATH = VALUE` for its enumerated values. The names of types do not appear."""
+    if not isinstance(node, dict):
+        return
+    if (reference := node.get("$ref")) and reference not in parents:
+        types = document.get("$defs") or document["components"]["schemas"]
+        yield from schema_entries(document, types[reference.rpartition("/")[2]], path, (*parents, reference))
+
+    yield path
+    values = node.get("enum", []) + ([node["const"]] if "const" in node else [])
+    yield from (f"{path} = {json.dumps(value)}" for value in values)
+
+    children = [("", choice) for key in ("anyOf", "oneOf", "allOf") for choice in node.get(key, [])]
+    properties = node.get("properties", {}) | node.get("patternProperties", {})
+    children += [(f".{key}", child) for key, child in properties.items()]
+    children += [(".NAME", node.get("additionalProperties"))]
+    children += [("[]", child) for child in (node.get("items"), *node.get("prefixItems", []))]
+    for step, child in children:
+        yield from schema_entries(document, child, path + step, parents)
 
 
-def configuration(schema: Json, node: Json, path: str = "", parents: tuple[str, ...] = ()) -> Iterator[str]:
-    """Yields the keys, the enumerated values, and the default addresses, paths and ports."""
-    if name := node.get("$ref", "").rpartition("/")[2]:
-        if name in parents:
-            return
-        node = schema["$defs"][name] | node
-        parents = (*parents, name)
-    if path:
-        yield f"key {path}"
-    for value in node.get("enum", []) + ([node["const"]] if "const" in node else []):
-        yield f"word {path} {json.dumps(value)}"
-    default = node.get("default", "")
-    if re.search(r":\d+$|^/", str(default)) or isinstance(default, int) and path.endswith("port"):
-        yield f"default {path} {default}"
-    children = [(path, choice) for key in ("anyOf", "oneOf", "allOf") for choice in node.get(key, [])]
-    children += [(f"{path}.{key}".lstrip("."), child) for key, child in node.get("properties", {}).items()]
-    children += [(f"{path}.NAME", node.get("additionalProperties")), (f"{path}[]", node.get("items"))]
-    for child_path, child in children:
-        if isinstance(child, dict):
-            yield from configuration(schema, child, child_path, parents)
+def configuration(text: str) -> Iterator[str]:
+    """Yields entries such as `key .storage.max`."""
+    schema = json.loads(text)
+    return schema_entries(schema, schema, "key ")
 
 
-def accepted_examples(gateway: Path, release: Path) -> Iterator[str]:
-    for path in release.glob("configs/*.yaml"):
-        if run(gateway, "check", "--offline", "-c", path).returncode == 0:
-            yield f"accepted {path.name}"
+def http_api(text: str) -> Iterator[str]:
+    """Yields entries such as `GET /api/v1/fleet ?limit` and `GET /api/v1/fleet 200 .nodes[].name`."""
+    document = json.loads(text)
+    for path, methods in document["paths"].items():
+        for method, operation in methods.items():
+            route = f"{method.upper()} {path}"
+            for parameter in operation.get("parameters", []):
+                yield from schema_entries(document, parameter["schema"], f"{route} ?{parameter['name']}")
+            for name, body in {"request": operation.get("requestBody", {}), **operation["responses"]}.items():
+                if body:
+                    yield f"{route} {name}"
+                if "$ref" in body:
+                    body = document["components"]["responses"][body["$ref"].rpartition("/")[2]]
+                for content in body.get("content", {}).values():
+                    yield from schema_entries(document, content.get("schema"), f"{route} {name} ")
 
 
-def write_case_files(directory: Path, backends: str) -> None:
-    """Writes the files that the commands of exit-cases.txt name. `backends` is the address of the backends."""
-    storage = {"path": directory / "other", "max": "64MiB"}
-    http = {"listen": free_address(), "auth": "none"}
-    valid = {"storage": storage, "http": http, "receive": {"otlp": {"http": "127.0.0.1:0"}}, "local_view": {}}
-    write_json(directory / "valid.yaml", valid)
-    write_json(directory / "invalid.yaml", {"sendd": {}})
-    write_json(directory / "port-in-use.yaml", valid | {"http": http | {"listen": backends}})
-    write_json(directory / "unwritable.yaml", valid | {"storage": storage | {"path": directory / "valid.yaml/data"}})
-    write_json(directory / "refused.yaml", valid | {"send": {"loki": {"main": {"url": f"http://{backends}/loki"}}}})
-    alloy = 'logging { level = "info" }\nprometheus.exporter.oracledb "x" { connection_string = "x" }\n'
-    (directory / "unsupported.alloy").write_text(alloy)
+def commands(text: str) -> Iterator[str]:
+    """Yields entries such as `gateway wal export` and `gateway logs --since`."""
+    for command, section in re.findall(r"^##+ (.+)\n((?s:.*?))(?=^##|\Z)", text, re.M):
+        yield command
+        for flags in re.findall(r"^ {2,6}(?:(-\w), )?(--?\w[\w-]*)", section, re.M):
+            yield from (f"{command} {flag}" for flag in flags if flag)
+        if "(#configuration-flags)" in section:
+            yield f"{command} with the configuration flags"
 
 
-def exit_codes(bin_dir: Path, directory: Path) -> Iterator[str]:
-    """Runs the commands of exit-cases.txt, whose lines have the form `NAME = COMMAND`."""
-    with Backends(refusals={"loki": 404}) as backends:
-        write_case_files(directory, backends.address)
-        for line in (HERE / "exit-cases.txt").read_text().splitlines():
-            name, _, command = line.partition(" = ")
-            program, *arguments = command.split()
-            yield f"exit {name}: {run(bin_dir / program, *arguments, cwd=directory).returncode}"
+def metrics(text: str) -> Iterator[str]:
+    """Yields entries such as `bulkhead_retries_total counter` and `bulkhead_retries_total {signal}`."""
+    for name, kind, labels in re.findall(r"^\| `(\w+)` \| (counter|gauge|histogram|summary) \|(.*?)\|", text, re.M):
+        yield f"{name} {kind}"
+        yield from (f"{name} {{{label}}}" for label in re.findall(r"\w+", labels))
 
 
-def current_entries(bin_dir: Path, directory: Path, recorded: set[str]) -> set[str]:
-    program = bin_dir / "gateway"
-    schema = json.loads(output(program, "config", "schema"))
-    found = {*command_line(bin_dir, "gateway"), *command_line(bin_dir, "probe"), *configuration(schema, schema)}
-    found.update(served_entries(program, directory, recorded))
-    found.update(exit_codes(bin_dir, directory))
-    return found
+READERS: dict[str, Callable[[str], Iterator[str]]] = {
+    "docs/config.schema.json": configuration,
+    "docs/openapi.json": http_api,
+    "docs/reference/commands.md": commands,
+    "docs/reference/metrics.md": metrics,
+}
+
+
+def is_named(entry: str, pattern: str) -> bool:
+    return fnmatchcase(entry, re.sub(r"[?[]", r"[\g<0>]", pattern))
+
+
+def check_interface() -> str:
+    commit = release_commit()
+    gone: list[str] = []
+    total = 0
+    for path, read in READERS.items():
+        released = set(read(output("git", "show", f"{commit}:{path}", cwd=ROOT)))
+        expect(released, f"no entry was found in {path} of the last release")
+        gone += sorted(released.difference(read((ROOT / path).read_text())))
+        total += len(released)
+
+    unnamed = [entry for entry in gone if not any(is_named(entry, pattern) for pattern in REMOVED)]
+    expect(not unnamed, "\n    ".join(["restore these entries of the last release, or add them to REMOVED:", *unnamed]))
+    unused = [pattern for pattern in REMOVED if not any(is_named(entry, pattern) for entry in gone)]
+    expect(not unused, f"REMOVED names entries that are not gone: {unused}")
+    return f"{total} entries, of which {len(gone)} are gone on purpose"
