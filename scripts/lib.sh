@@ -205,6 +205,31 @@ need_programs() {
     export BULKHEAD_BIN_DIR=$CARGO_TARGET_DIR/ci
 }
 
+# Builds the gateway and the probe of the last release once, and sets BULKHEAD_RELEASE_BIN_DIR, unless it is set
+# already. Returns 1 if this clone lacks that commit.
+need_release_programs() {
+    local commit directory
+    [ -z "${BULKHEAD_RELEASE_BIN_DIR:-}" ] || return 0
+    commit=$(<"$ROOT/scripts/last-release.txt")
+    directory=$(realpath -m "$(target_dir)/tools/release-$commit")
+
+    if [ ! -d "$directory/bin" ]; then
+        git -C "$ROOT" cat-file -e "$commit^{commit}" 2>/dev/null || return 1
+        need_build_tools
+        need_bpf_tools || fail "the probe's BPF program cannot be compiled: apt-get install clang libbpf-dev"
+        say "building the last release, which takes a few minutes the first time"
+        # With a shared target directory, these programs would replace the current ones.
+        (
+            mkdir -p "$directory"/build/{source,bin} && cd "$directory/build/source" &&
+                git -C "$ROOT" archive "$commit" | tar -x &&
+                CARGO_TARGET_DIR=$directory/build cargo build --locked --profile quick -p gateway -p privileged-probe &&
+                mv ../quick/{gateway,probe} ../bin && mv ../bin "$directory"
+        ) || fail "the last release cannot be built; the output is above"
+        rm -rf "$directory/build"
+    fi
+    export BULKHEAD_RELEASE_BIN_DIR=$directory/bin
+}
+
 # provide VARIABLE COMMAND...: sets VARIABLE to the path that COMMAND prints, unless the user has set it. A test that
 # needs an unset variable is reported as skipped.
 provide() {

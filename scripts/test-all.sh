@@ -15,7 +15,7 @@ mapfile -t STEPS < <(
     printf '%s\n' lint test
     scripts/test-slow.sh --list
     printf '%s\n' alerts advisories packages manual instructions response-times helm-3 prometheus-3 differential \
-        connections browser languages machine real sabotage edges weeks tenants
+        connections upgrade browser languages machine real sabotage edges weeks tenants
     seq -f simulator-%g "$SIMULATOR_PARTS"
     seq -f cluster-%g "$CLUSTER_PARTS"
     echo nix
@@ -84,6 +84,13 @@ connections() {
         "$BULKHEAD_BIN_DIR/gateway" "$BULKHEAD_OTELCOL_CONNECTIONS_BIN" "$BULKHEAD_PROMETHEUS_3"
 }
 
+# Replaces the programs of the last release with the current ones, under load.
+upgrade() {
+    need_release_programs ||
+        { echo "SKIP upgrade: this clone lacks the last release; run \`git fetch --unshallow\`" && return; }
+    python3 -B unprivileged-gateway/tests/contract/upgrade.py "$BULKHEAD_BIN_DIR" "$BULKHEAD_RELEASE_BIN_DIR"
+}
+
 # Profiles a program in each language. The probe's user cannot enter a directory such as /root, so the test gets a copy
 # of the .NET runtime from the target directory.
 languages() {
@@ -139,7 +146,7 @@ run_check() {
 
 run_check_of_programs() {
     case $1 in
-    packages | manual | instructions | differential | connections | languages) "$1" ;;
+    packages | manual | instructions | differential | connections | upgrade | languages) "$1" ;;
     response-times) BULKHEAD_ALONE=1 scenarios_with timed ;;
     helm-3) provide_or_skip BULKHEAD_HELM_3 helm_3 && helm/tests/run.sh ;;
     prometheus-3)
