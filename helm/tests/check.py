@@ -6,11 +6,11 @@ Usage: check.py GATEWAY [--update]
 GATEWAY validates the rendered configurations, unless it is empty. `--update` rewrites the golden files.
 
 The defaults and each file in ci/ must pass strict lint, the schemas of the oldest and the newest Kubernetes version,
-rules.py and `gateway check --offline`, and must match their golden file. Values that were converted from Alloy and the
-output of `helm install` have no golden file. refused.yaml lists values that must be rejected, rights.yaml lists the
-expected permissions, egress.yaml the expected egress rules, and lookup.py checks the generated key and the names of
-Services. The Helm 3 in BULKHEAD_HELM_3 must render the converted values to the same objects. The `helm` on the PATH
-runs the README's `helm template` command.
+rules.py and `gateway check --offline`. So must values that were converted from Alloy. The cases of WITH_GOLDEN_FILE
+must also match their golden file. refused.yaml lists values that must be rejected, rights.yaml lists the expected
+permissions, egress.yaml the expected egress rules, and lookup.py checks the generated key and the names of Services.
+The Helm 3 in BULKHEAD_HELM_3 must render the converted values to the same objects. The `helm` on the PATH runs the
+README's `helm template` command.
 """
 
 import copy
@@ -41,6 +41,7 @@ CONVERTED = HERE.parents[1] / "unprivileged-gateway/convert/tests/alloy"
 RELEASE, NAMESPACE = "bulkhead", "telemetry"
 # Without a cluster the chart generates no key, so converted values get this Secret, as their report says.
 KEYS = "bulkhead-keys"
+WITH_GOLDEN_FILE = ("default", "aks", "alloy-gateway", "alloy-collector")
 KUBERNETES = ("1.30", "1.36")
 # rules.py checks these; the scenario `examples` of `make cluster` can validate them against their definitions.
 CUSTOM = ("ServiceMonitor", "PodMonitor", "PrometheusRule", "ScaledObject", "HTTPRoute")
@@ -263,18 +264,12 @@ def wrong_shared_destinations(chart):
 
 
 def wrong_load_test(chart):
-    """A null removes a default, like `--reuse-values` on a release of an earlier chart."""
-
     def rendered(**values):
         return render(chart, values)[0].get("templates/load-test.yaml")
 
-    on, earlier = {"enabled": True}, {"loadgen": None}
-    no_defaults = dict.fromkeys(("rates", "seconds", "senders", "destination", "resources"))
-    if rendered(images=earlier, loadTest=None):
+    if rendered():
         yield "it runs without a request"
-    if rendered(images=earlier, loadTest=on | no_defaults) != rendered(loadTest=on):
-        yield "the template's defaults differ from values.yaml"
-    if "port: otlp-grpc" in rendered(loadTest=on, gateway={"networkPolicy": {"enabled": False}}):
+    if "port: otlp-grpc" in rendered(loadTest={"enabled": True}, gateway={"networkPolicy": {"enabled": False}}):
         yield "its policy shuts out all other senders"
 
 
@@ -417,7 +412,6 @@ def checks_of_renderings(chart, gateway, update):
     cases = {"default": {}}
     for file in sorted(CHART.glob("ci/*-values.yaml")):
         cases[file.name.removesuffix("-values.yaml")] = helm.values_from_yaml(file.read_text())
-    with_golden_file = list(cases)
     converted = {}
     for file in sorted(CONVERTED.glob("*-values.gateway.yaml")):
         case = "from " + file.name.removesuffix("-values.gateway.yaml")
@@ -446,7 +440,7 @@ def checks_of_renderings(chart, gateway, update):
     def problems_of(check, case):
         return check(objects(case))
 
-    for case in with_golden_file:
+    for case in WITH_GOLDEN_FILE:
         checks.append((f"{case}: golden file (`make chart` updates it)", partial(differences_from_golden_file, case)))
     common = [("valid", schema_errors), *((what, check) for what, check, _ in rules.RULES)]
     if gateway:

@@ -1,7 +1,4 @@
-{{- /*
-The load test, which sends only to the release's own Service. Values that are reused from an earlier chart have no
-defaults, so this file repeats them.
-*/ -}}
+{{- /* The load test, which sends only to the release's own Service. */ -}}
 {{- if (.Values.loadTest).enabled }}
 {{- $values := .Values.loadTest }}
 {{- $fullname := include "bulkhead.fullname" . }}
@@ -17,15 +14,13 @@ defaults, so this file repeats them.
 {{- fail "loadTest reads the replicas' metrics over plain HTTP: test a release without gateway.config.http.tls" }}
 {{- end }}
 {{- $rates := list }}
-{{- range $values.rates | default (splitList "," "5k,20k,50k,100k,250k,500k,1M,2M") }}
+{{- range $values.rates }}
 {{- $rates = append $rates (ternary . (int64 .) (kindIs "string" .)) }}
 {{- end }}
-{{- $seconds := $values.seconds | default 120 | int }}
-{{- $senders := $values.senders | default 24 | int }}
+{{- $seconds := $values.seconds | int }}
+{{- $senders := $values.senders | int }}
 {{- $pods := div (add $senders 7) 8 }}
 {{- $name := printf "%s-load-test" $fullname }}
-{{- $image := merge (dict) (.Values.images.loadgen | default dict) (dict "repository" "bulkhead-loadgen" "pullPolicy" "IfNotPresent") }}
-{{- $_ := set .Values.images "loadgen" $image }}
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -52,7 +47,7 @@ spec:
       containers:
         - name: loadgen
           image: {{ include "bulkhead.image" (dict "root" . "image" "loadgen") }}
-          imagePullPolicy: {{ $image.pullPolicy }}
+          imagePullPolicy: {{ .Values.images.loadgen.pullPolicy }}
           args:
             - in-cluster
             - --service={{ include "bulkhead.service" . }}:{{ $grpcPort }}
@@ -69,7 +64,7 @@ spec:
           env:
             - { name: POD_NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
             - { name: INDEX, valueFrom: { fieldRef: { fieldPath: "metadata.labels['batch.kubernetes.io/job-completion-index']" } } }
-          resources: {{ $values.resources | default (fromYaml `{ requests: { cpu: "1", memory: 256Mi }, limits: { memory: 1Gi } }`) | toJson }}
+          resources: {{ $values.resources | toJson }}
           securityContext:  {{- include "bulkhead.securityContext" $gateway | nindent 12 }}
 ---
 apiVersion: v1
