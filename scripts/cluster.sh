@@ -49,6 +49,8 @@ if [ -z "${KEEP:-}" ] || ! cluster run true 2>/dev/null; then
     cluster up
 fi
 need_programs
+# These scenarios skip themselves if the clone lacks the last release.
+[[ ! " $selected " =~ \ (upgrade|rollback|mixed-versions)\  ]] || need_release_programs || true
 need_journal_remote || true
 cluster images "$BULKHEAD_BIN_DIR"
 cluster run "${runner[@]}" --local --kubeconfig "$CLUSTER_DIR/live/admin.kubeconfig"

@@ -27,12 +27,11 @@ def settings_of(is_local: bool) -> Settings:
         )
     if not (registry := os.environ.get("BULKHEAD_CLUSTER_REGISTRY")):
         sys.exit("error: set BULKHEAD_CLUSTER_REGISTRY to the registry that has bulkhead-gateway and bulkhead-probe")
-    tag = os.environ.get("BULKHEAD_CLUSTER_TAG", "")
     return Settings(
         is_local=False,
         registry=registry,
-        tag=tag,
-        earlier_tag=os.environ.get("BULKHEAD_CLUSTER_EARLIER_TAG", tag),
+        tag=os.environ.get("BULKHEAD_CLUSTER_TAG", ""),
+        earlier_tag=os.environ.get("BULKHEAD_CLUSTER_EARLIER_TAG", ""),
         python_image=os.environ.get("BULKHEAD_CLUSTER_PYTHON_IMAGE", "python:3.13-slim"),
         storage_classes=os.environ.get("BULKHEAD_CLUSTER_STORAGE_CLASSES", "managed-csi,managed-csi-premium").split(
             ","

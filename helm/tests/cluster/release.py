@@ -65,7 +65,7 @@ class Release:
             values["send"] = {"otlp": {"tempo": {"protocol": "http"}}}
         if not settings.is_local:
             # A user's workloads are neither scraped nor profiled, and no setting of a node is changed.
-            monitors = {"namespaces": [self.trial.namespace]} if chart == CHART and "servicemonitors" in text else None
+            monitors = {"namespaces": [self.trial.namespace]} if "servicemonitors" in text else None
             values["gateway"]["config"] = {
                 "scrape": {"servicemonitors": monitors, "annotated_pods": None},
                 "profiles": None,

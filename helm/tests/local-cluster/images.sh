@@ -62,16 +62,15 @@ add_program() {
     add_libraries / "$(realpath "$1")"
 }
 
-# gateway_image PROGRAM TAG...
+# gateway_image PROGRAM TAG
 gateway_image() {
-    local tags=("${@:2}")
     new_image
     add_program "$1" gateway
     [ ! -x /usr/bin/journalctl ] || add_program /usr/bin/journalctl journalctl
     [ ! -e /etc/ssl/certs/ca-certificates.crt ] || cp -L --parents /etc/ssl/certs/ca-certificates.crt "$IMAGE_ROOT"
     install -d -o 473 -g 473 "$IMAGE_ROOT/var/lib/bulkhead"
     load_image '{"User":"473:473","Env":["PATH=/usr/bin","STATE_DIRECTORY=/var/lib/bulkhead"],
-        "Entrypoint":["/usr/bin/gateway"]}' "${tags[@]/#/$REGISTRY/bulkhead-gateway:}"
+        "Entrypoint":["/usr/bin/gateway"]}' "$REGISTRY/bulkhead-gateway:$2"
 }
 
 # probe_image PROGRAM TAG
@@ -96,17 +95,15 @@ nginx_image() {
 }
 
 # images DIRECTORY: users, paths and entry points match the Dockerfile, and there is no shell. The libraries
-# come from this machine. The tag `earlier` has BULKHEAD_OLD_GATEWAY and BULKHEAD_OLD_PROBE, if they are set.
+# come from this machine. The tag `earlier` has the programs in BULKHEAD_RELEASE_BIN_DIR, if that is set.
 images() {
     local version
     version=$(sed -n 's/^appVersion: "\(.*\)"$/\1/p' "$ROOT/helm/bulkhead/Chart.yaml")
-    if [ -n "${BULKHEAD_OLD_GATEWAY:-}" ]; then
-        gateway_image "$BULKHEAD_OLD_GATEWAY" earlier
-        gateway_image "$1/gateway" "$version"
-    else
-        gateway_image "$1/gateway" "$version" earlier
+    if [ -n "${BULKHEAD_RELEASE_BIN_DIR:-}" ]; then
+        gateway_image "$BULKHEAD_RELEASE_BIN_DIR/gateway" earlier
+        probe_image "$BULKHEAD_RELEASE_BIN_DIR/probe" earlier
     fi
-    probe_image "${BULKHEAD_OLD_PROBE:-$1/probe}" earlier
+    gateway_image "$1/gateway" "$version"
     probe_image "$1/probe" "$version"
     [ -z "${BULKHEAD_NGINX_BIN:-}" ] || nginx_image "$BULKHEAD_NGINX_BIN"
     [ ! -e "$1/loadgen" ] || loadgen_image "$1/loadgen" "$version"

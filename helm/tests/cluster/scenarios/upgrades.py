@@ -1,31 +1,26 @@
 """Upgrades, rollbacks and the change of storage class, all while the backends are down."""
 
-import os
 import re
 from pathlib import Path
 
 import documents
 from kube import ROOT, is_ready, wait_for
 from release import CHART, TIMEOUT, Release
-from testkit.checks import Failed, Skipped, expect
+from testkit.checks import Skipped, expect
+from testkit.last_release import release_commit
 from traffic import Backend, Sender, Writer
 from trial import Trial, scenario
-
-# The default is the release 0.2.0.
-EARLIER = os.environ.get("BULKHEAD_OLD_REVISION", "30eee2b")
 
 
 def earlier_chart(trial: Trial) -> Path:
     archive = trial.directory / "earlier.tar"
-    try:
-        trial.cluster.run("git", "archive", f"--output={archive}", EARLIER, "helm/bulkhead", cwd=ROOT)
-    except Failed as error:
-        raise Skipped(f"this clone does not have the revision {EARLIER}") from error
+    trial.cluster.run("git", "archive", f"--output={archive}", release_commit(), "helm/bulkhead", cwd=ROOT)
     trial.cluster.run("tar", "-xf", archive, "-C", trial.directory)
     return trial.directory / "helm/bulkhead"
 
 
 def upgrade_from_earlier(trial: Trial, *flags: str) -> tuple[Release, Backend]:
+    """Installs the chart and the programs of the last release, and scales it from two replicas to three."""
     chart = earlier_chart(trial)
     trial.create_namespace(level="privileged" if flags else "restricted")
     backend, release = Backend(trial, is_up=False), Release(trial)
@@ -45,14 +40,13 @@ def upgrade_image(release: Release, replicas: int) -> None:
 
 @scenario()
 def upgrade(trial: Trial) -> None:
-    """A release of the earlier chart keeps its records and its number of replicas through an upgrade."""
+    """An installation of the last release keeps its records and its number of replicas through an upgrade."""
     release, backend = upgrade_from_earlier(trial)
     sender = Sender(trial, backend)
     upgrade_image(release, 3)
     trial.kubectl("scale", "statefulset/bulkhead", "--replicas=2")
     release.wait_for_replicas(2)
-    # The earlier chart's pods close their listeners before the Service has dropped them.
-    sender.finish(may_fail=True)
+    sender.finish()
 
 
 @scenario()
@@ -80,21 +74,21 @@ def mixed_versions(trial: Trial) -> None:
     release.wait_for_replicas(2)
     trial.kubectl("rollout", "status", "daemonset/bulkhead-collector", TIMEOUT)
     written = writer.stop()
-    sender.finish(may_fail=True)
+    sender.finish()
     backend.count({"pod logs": {writer.key: written}})
 
 
 @scenario()
 def rollback(trial: Trial) -> None:
-    """The earlier release delivers the records that this one has acknowledged."""
+    """The last release delivers the records that this one has acknowledged."""
     release, backend = upgrade_from_earlier(trial)
     upgrade_image(release, 3)
     sender, pods = Sender(trial, backend), release.uids()
-    release.helm("rollback", "1", TIMEOUT)
-    release.wait_for_replicas(3)
+    # These are the flags of the manual. They also restore the number of replicas that the revision was installed with.
+    release.helm("rollback", "1", "--force-conflicts", "--wait", TIMEOUT)
+    release.wait_for_replicas(2)
     expect(not pods & release.uids(), "a replica was not replaced")
-    # A replica may load the earlier chart's configuration, which has no shutdown delay, before it is stopped.
-    sender.finish(may_fail=True)
+    sender.finish()
 
 
 def keep_replicas(trial: Trial, *flags: str) -> None:
