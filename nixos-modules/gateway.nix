@@ -15,8 +15,8 @@ let
 
   # Null values are omitted, so that users can remove a default.
   generated = format.generate "gateway.yaml" (lib.filterAttrsRecursive (_: value: value != null) cfg.settings);
-  command = verb: "${lib.getExe cfg.package} ${verb} -c /etc/bulkhead/gateway.yaml${unitArguments cfg.extraFlags}";
-  restartMarker = "/run/bulkhead-gateway/restart";
+  runtimeDirectory = "/run/bulkhead-gateway";
+  systemctl = "${config.systemd.package}/bin/systemctl";
 
   # An invalid configuration fails the build instead of the service's start.
   check =
@@ -27,7 +27,8 @@ let
           STATE_DIRECTORY = "/var/lib/bulkhead";
           CREDENTIALS_DIRECTORY = "/run/credentials/bulkhead-gateway.service";
         }
-        // lib.filterAttrs (name: value: name != "PATH" && value != null) ofUnit
+        # Only systemd can expand its specifiers.
+        // lib.filterAttrs (name: value: name != "PATH" && value != null && !lib.hasInfix "%" "${value}") ofUnit
         // cfg.checkEnvironment;
       checkOf = files: "${runAtBuild cfg.package} check --offline ${lib.escapeShellArgs (files ++ cfg.extraFlags)}";
       file = [ "-c" "${cfg.configFile}" ];
@@ -36,6 +37,7 @@ let
     in
     pkgs.runCommand "bulkhead-gateway-check" { } ''
       export ${lib.escapeShellArgs (lib.mapAttrsToList (name: value: "${name}=${value}") variables)}
+      ${runAtBuild cfg.package} run ${lib.escapeShellArgs cfg.extraFlags} --help >/dev/null
       if ! ${checkOf file} >findings 2>&1; then
         cat findings >&2
         ${lib.optionalString (cfg.environmentFile != null) "echo ${lib.escapeShellArg hint} >&2"}
@@ -62,7 +64,9 @@ let
       parts = lib.splitString ":" address;
       isLoopback = lib.any (start: lib.hasPrefix start address) [ "127." "[::1]" "localhost" ];
     in
-    lib.optional (lib.length parts > 1 && !isLoopback) (lib.toInt (lib.last parts));
+    lib.throwIf (lib.hasInfix "\${" (lib.last parts))
+      "services.bulkhead.gateway cannot open the firewall for ${address}: write the port as a number"
+      (lib.optional (lib.length parts > 1 && !isLoopback) (lib.toInt (lib.last parts)));
   edge = cfg.settings.receive.edge;
   edgeUdpAddresses = lib.optional (edge != null) (lib.defaultTo "0.0.0.0:4319" edge.listen);
   edgeTcpAddresses = lib.optional (edge != null && edge.listen_tcp != null) edge.listen_tcp;
@@ -411,7 +415,10 @@ in
       type = types.nullOr types.str;
       default = null;
       example = "/run/secrets/bulkhead.env";
-      description = "A file of environment variables, such as `BULKHEAD_*`, that is read when the gateway starts.";
+      description = ''
+        A file of environment variables, such as `BULKHEAD_*`, that only root may write. It is read when the gateway
+        starts, so restart `bulkhead-gateway.service` after it has changed.
+      '';
     };
 
     openFirewall = mkOption {
@@ -462,6 +469,14 @@ in
           message =
             "services.bulkhead.gateway.settings.storage.path is ${storagePath}, but the service can write only to "
             + "/var/lib/bulkhead: mount the disk at /var/lib/private/bulkhead";
+        }
+        {
+          assertion =
+            builtins.match "-?(/var/lib/(private/)?bulkhead|${runtimeDirectory})/.*" (toString cfg.environmentFile)
+            == null;
+          message =
+            "services.bulkhead.gateway.environmentFile is ${toString cfg.environmentFile}, which the gateway can "
+            + "write, but a reload passes its variables to a command of root: move it to another directory";
         }
         {
           assertion = opensCluster -> cfg.settings.cluster != null;
@@ -527,6 +542,8 @@ in
       unitConfig.StartLimitIntervalSec = 0;
       after = [ "network.target" ] ++ lib.optional probe "bulkhead-probe.socket";
       reloadTriggers = [ cfg.configFile ];
+      # A process gets a new variable only at its start.
+      restartTriggers = lib.attrNames cfg.checkEnvironment;
       # Otherwise senders would be refused during the whole activation.
       stopIfChanged = false;
       environment = lib.mkIf (cfg.logLevel != null) { BULKHEAD_LOG_LEVEL = cfg.logLevel; };
@@ -537,13 +554,13 @@ in
         WatchdogSec = 30;
         # A start waits for a bad sector of the WAL for several minutes.
         TimeoutStartSec = 600;
-        ExecStart = command "run";
+        ExecStart = "${lib.getExe cfg.package} run -c /etc/bulkhead/gateway.yaml${unitArguments cfg.extraFlags}";
         # Only the running gateway knows whether it accepts a change, and whether that needs a restart. The second line
         # runs as root, so it reads nothing that the gateway has written. systemd turns the reload's job into that of
         # the restart, so the switch waits for it.
         ExecReload = [
-          (command "reload --restart-marker ${restartMarker}")
-          "+/bin/sh -c 'test ! -e ${restartMarker} || ${config.systemd.package}/bin/systemctl --no-block restart %n'"
+          "${lib.getExe cfg.package} reload --runtime-directory ${runtimeDirectory}"
+          "+/bin/sh -c 'test ! -e ${runtimeDirectory}/restart || ${systemctl} --no-block restart %n'"
         ];
         RuntimeDirectory = "bulkhead-gateway";
         RuntimeDirectoryMode = "0700";

@@ -22,9 +22,10 @@ let
   configFile = format.generate "probe.yaml" (removeAttrs cfg.settings [ "groups" ] // { inherit logs; });
   extraGroups = map toString (cfg.extraGroups ++ cfg.settings.groups or [ ]);
   knownGroups = lib.mapAttrsToList (_: group: group.name) config.users.groups;
-  # `probe doctor` exits with 1 because the builder is not the machine, and otherwise only for invalid settings. The
-  # builder does not have the group `bulkhead`.
+  # `probe doctor` exits with 1 for its findings about the builder, and with 78 for invalid settings. The builder does
+  # not have the group `bulkhead`.
   check = pkgs.runCommand "bulkhead-probe-check" { } ''
+    ${runAtBuild cfg.package} run ${lib.escapeShellArgs cfg.extraFlags} --help >/dev/null
     ${runAtBuild cfg.package} doctor -c ${configFile} --peer-group 0 ${lib.escapeShellArgs cfg.extraFlags} \
       >/dev/null || [ $? = 1 ]
     touch $out
@@ -170,8 +171,8 @@ in
     assertions = map (name: {
       assertion = lib.elem name knownGroups || builtins.match "[0-9]+" name != null;
       message =
-        "services.bulkhead.probe.extraGroups has `${name}`, which is not in users.groups: "
-        + "correct the name, or write the group's ID";
+        "services.bulkhead.probe is to have the group `${name}`, which is not in users.groups: "
+        + "correct it in `extraGroups` or `settings.groups`, or write the group's ID";
     }) extraGroups;
     system.checks = lib.optional cfg.checkConfig check;
 

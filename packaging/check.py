@@ -191,7 +191,7 @@ def settings(root, work):
 
     # Apart from destinations, the package must have the same configuration as `services.bulkhead.enable`.
     (node,) = nodes.load()["smoke"].values()
-    module = json.loads(node["files"]["/nix/store/gateway-checked.yaml"][-1])
+    module = json.loads(node["files"]["/nix/store/gateway.yaml"][-1])
     module.pop("send")
     # An upgrade keeps the package's file but applies the module's new defaults, so only the package can choose this.
     module["logs"]["parse"] = "auto"

@@ -398,6 +398,8 @@ class Modules(unittest.TestCase):
             'gateway.logLevel = "dbug"': "dbug",
             'gateway.extraFlags = [ "--set" "storage.max=lots" ]': "lots",
             'gateway.extraFlags = [ "--log-fromat=text" ]': "--log-fromat",
+            'gateway.extraFlags = [ "--offline" ]': "--offline",
+            'probe.extraFlags = [ "--json" ]': "--json",
             "probe.settings.cpu.hx = 9": "hx",
             'probe.extraFlags = [ "--hx=9" ]': "--hx",
         }.items():
@@ -428,6 +430,14 @@ class Modules(unittest.TestCase):
         self.assertRaisesRegex(NixError, "(?s)LOKI.*checkEnvironment", NIX.build_checks, settings % ("url", ""))
         self.assertRaisesRegex(NixError, "did you mean `url`", NIX.build_checks, settings % ("ulr", stand_in))
 
+    def test_a_variable_in_the_settings_needs_a_stand_in_and_a_file_of_root(self):
+        settings = r"""{ services.bulkhead.gateway = {
+            enable = true; environmentFile = "%s"; settings.send.loki.a.url = "\${LOKI}"; checkEnvironment = { %s };
+        }; }"""
+        NIX.build_checks(settings % ("/a.env", 'LOKI = "http://a/push";'))
+        self.assertRaisesRegex(NixError, "`LOKI` is not set", NIX.build_checks, settings % ("/a.env", ""))
+        self.refused(settings % ("/var/lib/bulkhead/env", ""), "which the gateway can write")
+
     def test_flags_reach_the_programs_unchanged(self):
         settings = """{ services.bulkhead = {
             enable = true;
@@ -436,7 +446,7 @@ class Modules(unittest.TestCase):
         }; }"""
         units = NIX.module(settings)["units"]
         flags = ' "--log-level" "debug" "--set=usage.currency=$$ %%n"\n'
-        self.assertEqual(units["bulkhead-gateway.service"].count(flags), 2)
+        self.assertEqual(units["bulkhead-gateway.service"].count(flags), 1)
         self.assertRegex(units["bulkhead-probe.service"], '(?s)ExecStart=.* "--hz=9"\n.*SupplementaryGroups=60\n')
         NIX.build_checks(settings)
 

@@ -60,6 +60,19 @@ let
       "a git dependency needs a hash that cannot be computed offline: ${toString (map (p: p.name) foreign)}";
     mkDerivation (arguments // (if host ? binaries then linked else compiled));
 
+  # JSON is valid YAML. But the gateway expands only unquoted variables, which nixpkgs writes in block style.
+  toYaml =
+    indent: value:
+    let
+      entry = key: inner: "\n${indent}${builtins.toJSON key}: ${toYaml "${indent}  " inner}";
+    in
+    if !lib.hasInfix "\${" (builtins.toJSON value) || lib.isList value then
+      builtins.toJSON value
+    else if lib.isAttrs value then
+      lib.concatStrings (lib.mapAttrsToList entry value)
+    else
+      value;
+
   yaml = {
     # As in nixpkgs, the type allows any YAML value.
     type =
@@ -69,8 +82,8 @@ let
         ) // { description = "YAML value"; };
       in
       value;
-    # nixpkgs begins the file with this directive. JSON is valid YAML, so it can replace the rest.
-    generate = name: value: writeText name "%YAML 1.1\n---\n${builtins.toJSON value}\n";
+    # nixpkgs begins the file with this directive.
+    generate = name: value: writeText name "%YAML 1.1\n---\n${toYaml "" value}\n";
   };
 in
 lib.genAttrs [ "curl" "installShellFiles" "iproute2" "jq" "libbpf" "snappy" "systemd" "util-linux" ] otherPackage

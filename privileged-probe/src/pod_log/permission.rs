@@ -2,7 +2,7 @@
 //!
 //! Only the owner's group and the mode are examined, so access control lists are not considered.
 
-use nix::unistd::{Gid, Group};
+use nix::unistd::{Gid, Group, getegid, getgroups};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
@@ -16,7 +16,9 @@ pub(super) fn remedy(path: &Path) -> String {
     };
     let (group, mode) = (group_name(meta.gid()), meta.mode() & 0o7777);
     let needed = if meta.is_dir() { 0o050 } else { 0o040 };
-    if mode & needed != needed {
+    let gid = Gid::from_raw(meta.gid());
+    let has_group = gid == getegid() || getgroups().is_ok_and(|groups| groups.contains(&gid));
+    if has_group || mode & needed != needed {
         return format!("{GENERAL_REMEDY}; {closed:?} has the group {group} and the mode {mode:04o}");
     }
     format!(

@@ -14,7 +14,12 @@ from testkit.net import Json
 from testkit.process import output
 
 # The entries that are gone on purpose, with the reason for each. `*` matches any text. A release empties this list.
-REMOVED: dict[str, str] = {}
+REMOVED: dict[str, str] = {
+    "key .send.pyroscope.NAME.limits.request": "It had no effect.",
+    "GET /api/v1/stored/* ?limit": "It had no effect.",
+    "GET /api/v1/stored/* ?order*": "It had no effect.",
+    "GET /api/v1/stored/profile ?scope*": "It had no effect.",
+}
 
 
 def schema_entries(document: Json, node: Json, path: str, parents: tuple[str, ...] = ()) -> Iterator[str]:

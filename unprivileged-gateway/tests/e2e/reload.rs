@@ -164,28 +164,30 @@ async fn an_address_in_use_fails_the_whole_reload() {
 }
 
 #[test]
-fn a_service_manager_is_asked_for_a_restart_only_if_a_valid_change_needs_one() {
+fn a_unit_learns_whether_a_change_is_rejected_or_needs_a_restart() {
     let mut setup = Setup { extra: "local_view: {}\n".into(), ..Setup::default() };
-    let _gateway = setup.start();
-    let marker = setup.scratch.path().join("restart");
+    let directory = setup.scratch.path().to_owned();
+    let variable = format!("RUNTIME_DIRECTORY={}", directory.display());
+    let mut gateway = setup.spawn(&[vec!["env".to_owned(), variable], setup.command()].concat());
+    gateway.wait_ready(TIMEOUT);
     let reload = |setup: &Setup| {
-        let flag = format!("--restart-marker={}", marker.display());
-        (setup.run(&["reload", "--log-level=debug", &flag]).status.code(), std::fs::remove_file(&marker).is_ok())
+        let output = setup.run(&["reload", &format!("--runtime-directory={}", directory.display())]);
+        let is_kept = String::from_utf8_lossy(&output.stderr).contains("the previous configuration is still active");
+        (output.status.code(), is_kept, std::fs::remove_file(directory.join("restart")).is_ok())
     };
+    let (applied, rejected, restarted) = ((Some(0), false, false), (Some(78), true, false), (Some(0), false, true));
 
     setup.extra = "local_view: {}\nusage: { price_per_gb: 1 }\n".into();
-    assert_eq!(reload(&setup), (Some(0), false));
+    assert_eq!(reload(&setup), applied);
     setup.extra = "local_view: { windw: 1m }\n".into();
-    assert_eq!(reload(&setup), (Some(78), false));
-    // Only the running gateway notices the missing file.
-    setup.extra = "local_view: { window: 1m }\n".into();
-    setup.send = "loki: { a: { url: 'http://127.0.0.1:1', auth: { bearer_file: /missing } } }".into();
-    assert_eq!(reload(&setup), (Some(78), false));
-    setup.send.clear();
-    assert_eq!(reload(&setup), (Some(0), true));
+    assert_eq!(reload(&setup), rejected);
 
+    // Only the running gateway notices the port in use, although the file gives it another address.
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("bind a port");
+    let free = std::mem::replace(&mut setup.grpc, taken.local_addr().expect("the port is bound"));
     setup.extra = "local_view: {}\n".into();
-    assert_eq!(reload(&setup), (Some(0), false));
     setup.http = Setup::default().http;
-    assert_eq!(reload(&setup), (Some(0), true));
+    assert_eq!(reload(&setup), rejected);
+    setup.grpc = free;
+    assert_eq!(reload(&setup), restarted);
 }

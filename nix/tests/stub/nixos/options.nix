@@ -50,6 +50,7 @@ in
         environment = option (types.attrsOf types.str) { };
         path = option (types.listOf types.package) [ ];
         reloadTriggers = option (types.listOf types.unspecified) [ ];
+        restartTriggers = option (types.listOf types.unspecified) [ ];
         stopIfChanged = option types.bool true;
         serviceConfig = section;
       };

@@ -58,7 +58,7 @@ impl OtherNodes {
         all.count += 1;
 
         own.nodes = Some(all);
-        own.problems = own.problems.take().map(|list| others.problems_with(list));
+        own.problems = others.problems_with(std::mem::take(&mut own.problems));
     }
 
     /// Returns the number of all nodes, and their problems.
@@ -131,9 +131,7 @@ pub(super) async fn refresh(app: &App) {
     // A member that starts or stops does not respond, and any other node has sent a report or is silent.
     for (name, error) in unanswered.into_iter().filter(|(name, _)| app.parts.cluster.has_participant(name)) {
         let text = format!("its problems are not known, because {error}");
-        lists
-            .entry(name.clone())
-            .or_insert_with(|| list_of_one(&name, Some(NodeProblem { text, ..Default::default() })));
+        lists.entry(name.clone()).or_insert_with(|| failing_node(&name, text));
     }
 
     let own = without_heard(app.parts.telemetry.problems().list(), &heard);
@@ -217,11 +215,12 @@ fn reported_list(FleetNode { state, report, .. }: FleetNode) -> ProblemList {
     if let Some(list) = report.problems {
         return list;
     }
-    if state != NodeState::Failing {
-        return ProblemList::default();
-    }
+    if state == NodeState::Failing { failing_node(&report.name, report.last_error) } else { ProblemList::default() }
+}
+
+fn failing_node(node: &str, text: String) -> ProblemList {
     let remedy = "Run `gateway problems --local` or `gateway top` on that node.";
-    let finding = Finding::new(Kind::NodeFailing, &report.name, report.last_error, remedy).on_node(&report.name);
+    let finding = Finding::new(Kind::NodeFailing, node, text, remedy).on_node(node);
     let problem = Problem { is_at_risk: false, since_ms: telemetry::unix_ms(), ..finding.problem };
     ProblemList { problems: vec![problem], ..ProblemList::default() }
 }

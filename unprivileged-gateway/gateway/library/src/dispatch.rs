@@ -90,10 +90,11 @@ pub fn main(before_serving: fn()) -> ExitCode {
             Ok(loaded) => exit_code(commands::top::run(&loaded.config, refresh, &mut io::stdout(), &mut stderr())),
             Err(code) => code,
         },
-        Invocation::Reload { request, marker } => match locate(&request) {
-            Ok(loaded) => {
-                exit_code(commands::reload::run(&loaded.config, marker.as_deref(), &mut stdout(), &mut stderr()))
-            }
+        Invocation::Reload { runtime_directory: Some(directory), .. } => {
+            exit_code(commands::reload::run_in_unit(&directory, &mut stdout(), &mut stderr()))
+        }
+        Invocation::Reload { request, runtime_directory: None } => match locate(&request) {
+            Ok(loaded) => exit_code(commands::reload::run(&loaded.config, &mut stdout(), &mut stderr())),
             Err(code) => code,
         },
         Invocation::LogLevel { request, level } => match locate(&request) {

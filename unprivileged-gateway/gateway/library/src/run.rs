@@ -132,7 +132,7 @@ fn open(loaded: &Loaded) -> Result<Opened, Failure> {
     let http_address = http.local_addr().map_err(unavailable)?;
 
     let PeerServices { cluster_auth, queries, orphans, hand_over_listener, cluster, engine } =
-        open_peer_services(&config, &active_config, &storage, &telemetry, &budget, http_address)?;
+        open_peer_services(&config, &storage, &telemetry, &budget, http_address)?;
 
     let status =
         Status::new(&config, storage.store.clone(), budget.clone(), watched.clone(), cluster.clone(), orphans.clone());
@@ -204,7 +204,6 @@ struct PeerServices {
 /// Reads the cluster key and what is known about other nodes, and binds the sockets for members.
 fn open_peer_services(
     config: &Config,
-    active_config: &Arc<ArcSwap<Config>>,
     storage: &Storage,
     telemetry: &Telemetry,
     budget: &Budget,
@@ -343,6 +342,7 @@ async fn start(
     status.set_phase(Phase::Serving);
     cluster.activate();
     let systemd = Systemd::from_environment();
+    reload::service::start(reloads.clone());
     systemd.ready(&format!("serving; the web UI is at {http_address}"));
     // This task is never stopped, so that the watchdog is also fed during shutdown.
     tokio::spawn(systemd.clone().run_watchdog(Arc::new(status.clone())));

@@ -24,7 +24,7 @@ pub(super) struct RunArgs {
     pub(super) log_level: Option<String>,
 }
 
-// These flags of `run` are only validated, so that a service can give the same flags to `run`, `check` and `reload`.
+// These flags of `run` are only validated, so that a service can give the same flags to `run` and `check`.
 #[derive(Args)]
 struct RunOnlyArgs {
     #[arg(long, hide = true, env = "BULKHEAD_LOG_FORMAT", hide_env_values = true)]
@@ -37,11 +37,10 @@ struct RunOnlyArgs {
 pub(super) struct ReloadArgs {
     #[command(flatten)]
     pub(super) config: ConfigArgs,
-    /// Create FILE, for a service manager, if a change needs a restart or the gateway cannot be asked.
-    #[arg(long, value_name = "FILE", env = "BULKHEAD_RESTART_MARKER", hide_env_values = true)]
-    pub(super) restart_marker: Option<PathBuf>,
-    #[command(flatten)]
-    run_only: RunOnlyArgs,
+    /// For ExecReload= of a systemd unit: ask through the socket in its RuntimeDirectory=, and create the file
+    /// `restart` there if a change needs a restart.
+    #[arg(long, value_name = "DIR", env = "BULKHEAD_RUNTIME_DIRECTORY", hide_env_values = true)]
+    pub(super) runtime_directory: Option<PathBuf>,
 }
 
 #[derive(Args)]

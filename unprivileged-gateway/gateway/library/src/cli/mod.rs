@@ -108,7 +108,7 @@ pub enum Invocation {
     },
     Reload {
         request: Request,
-        marker: Option<PathBuf>,
+        runtime_directory: Option<PathBuf>,
     },
     Query {
         request: Request,
@@ -259,7 +259,9 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocation, cla
             },
         },
         CliCommand::Leave(args) => Invocation::Leave { request: request(args.config) },
-        CliCommand::Reload(args) => Invocation::Reload { request: request(args.config), marker: args.restart_marker },
+        CliCommand::Reload(args) => {
+            Invocation::Reload { request: request(args.config), runtime_directory: args.runtime_directory }
+        }
         CliCommand::LogLevel(args) => Invocation::LogLevel { request: request(args.config), level: args.level },
         CliCommand::Support(args) => Invocation::Support { request: request(args.config), output: args.output },
         CliCommand::Man { folder } => Invocation::Man { dir: folder },

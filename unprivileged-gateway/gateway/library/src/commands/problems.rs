@@ -1,7 +1,7 @@
 //! `gateway problems`: prints the list of problems. `gateway top` and the support bundle print it in the same way.
 
 use crate::cli::{Exit, Format, ScopeArgs};
-use crate::commands::client::{Client, ClientError, WithJson};
+use crate::commands::client::{Client, WithJson};
 use crate::commands::text::{age, counted, print, printable, size, wrapped};
 use api::{Cost, Problem, ProblemList, ProblemsResponse};
 use config::Config;

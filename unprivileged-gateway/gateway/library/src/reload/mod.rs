@@ -1,4 +1,5 @@
-//! Reloads the configuration on SIGHUP, POST `/-/reload` or a file change ([`files`]), one reload at a time.
+//! Reloads the configuration on SIGHUP, POST `/-/reload`, a request of the unit ([`service`]) or a file change
+//! ([`files`]), one reload at a time.
 //!
 //! A configuration that is invalid or cannot be applied changes nothing. Otherwise the [`parts`] whose settings have
 //! changed are restarted. Settings in `config::restart_only` keep their values and are reported. Between reloads, the
@@ -7,6 +8,7 @@
 mod derived_metrics;
 pub mod files;
 mod parts;
+pub mod service;
 
 use admin::reloads::{ReloadError, ReloadHandle, ReloadRequests, ReloadResult};
 pub use parts::{Parts, Plan, PlanError, SharedServices};
@@ -45,7 +47,7 @@ impl Trigger {
     fn name(&self) -> &'static str {
         match self {
             Trigger::HangUp => "SIGHUP",
-            Trigger::Request(_) => "/-/reload",
+            Trigger::Request(_) => "a request",
             Trigger::FileChange => "a changed file",
             Trigger::Disk => "an earlier reload",
         }

@@ -5,7 +5,7 @@
 
 use super::{Failure, TIMEOUT, parameter, parameters, time, unknown_service};
 use crate::cli::query::Listing;
-use crate::commands::client::{Client, ClientError, WithJson, encode};
+use crate::commands::client::{Client, WithJson, encode};
 use crate::commands::text::{counted, printable};
 use api::{FieldsResponse, SearchPage, SearchTerms, Searched, StoredPage};
 use serde::de::DeserializeOwned;
