@@ -10,7 +10,7 @@ from testkit.net import Json
 NODES = """
 lib.mapAttrs (_: check: lib.mapAttrs (_: node: {
   units = lib.mapAttrs (_: unit: unit.text) (
-    lib.filterAttrs (name: _: builtins.match "(bulkhead-.*|(backends|targets)[.]service)" name != null) node.systemd.units);
+    lib.filterAttrs (name: _: lib.match "bulkhead-.*|(backends|targets)[.]service" name != null) node.systemd.units);
   firewall = { inherit (node.networking.firewall) allowedTCPPorts allowedUDPPorts; };
   checks = lib.filter (lib.hasPrefix "bulkhead-") (map lib.getName node.system.checks);
 }) check.nodes) (lib.filterAttrs (name: _: lib.hasPrefix "vm-" name) bulkhead.checks.${builtins.currentSystem})

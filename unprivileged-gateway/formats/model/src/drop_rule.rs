@@ -1,4 +1,4 @@
-//! The built-in rules that drop records on their way to a destination. Their names are the label `rule` of the counters.
+//! The built-in rules that drop records on their way to a destination. Their names are the counters' label `rule`.
 //!
 //! Stages, sources and backends add further values of that label, on which no code depends.
 
