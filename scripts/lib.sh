@@ -104,6 +104,23 @@ need_venv() {
     python3 -c 'import ensurepip' 2>/dev/null || need ensurepip python3-venv "Python's virtual environments" || true
 }
 
+# need_python [LIST...]: sets PYTHON to an interpreter that has the packages of scripts/requirements.txt, and those of
+# the further lists. Returns 1 on failure.
+need_python() {
+    local base=python3 directory
+    need python3 python3 "running the tests" || return 1
+    # Debian's own Python is enough for `make test`.
+    ! need_conda python3.15 python=3.15 || base=python3.15
+    directory=$(target_dir)/tools/python
+    export PYTHON=$directory/bin/python PYTHONDONTWRITEBYTECODE=1
+
+    if [ "$("$PYTHON" --version 2>&1)" != "$("$base" --version)" ]; then
+        need_venv
+        "$base" -m venv --clear "$directory" || return 1
+    fi
+    "$PYTHON" -m pip install -q --disable-pip-version-check -r "$ROOT/scripts/requirements.txt" "${@/#/--requirement=}"
+}
+
 # python_tools DIRECTORY LIST: creates a virtual environment with the packages in the file LIST. Returns 1 on failure.
 python_tools() {
     # The interpreter is a link, whose target may be gone or belong to another user.
@@ -116,7 +133,7 @@ python_tools() {
 # need_conda COMMAND PACKAGE: installs conda-forge's PACKAGE under target/tools if COMMAND is missing. Needs micromamba.
 need_conda() {
     local directory
-    directory=$(target_dir)/tools/$2
+    directory=$(target_dir)/tools/${2/=/-}
     PATH=$PATH:$directory/bin
     command -v "$1" >/dev/null 2>&1 && return 0
     command -v micromamba >/dev/null 2>&1 && micromamba create -y -q -p "$directory" -c conda-forge "$2" >/dev/null
