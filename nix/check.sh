@@ -4,7 +4,7 @@ set -euo pipefail
 
 # These crates have no runtime, network or clock, so their unit tests give the same result on every machine. The few
 # tests that examine the machine are in modules named `this_machine`.
-PURE_CRATES=(api bloom cluster ebpf-abi expression ipc logs metrics model otlp-types pprof process retry sampling wal)
+PURE_CRATES=(api bloom cluster ebpf-abi expression ipc logs metrics model pprof process retry sampling wal)
 
 unit_tests() { cargo test --offline --lib --profile ci --no-fail-fast "$@" -- --include-ignored --skip this_machine; }
 

@@ -1,4 +1,6 @@
 //! Tells systemd that a unit of `Type=notify` has started. Without systemd it does nothing.
+//!
+//! `sd-notify` cannot do this. It opens a socket when it sends, and the probe is ready only once it cannot open any.
 
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};

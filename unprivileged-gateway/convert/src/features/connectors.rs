@@ -8,12 +8,12 @@ use crate::value::Text;
 use crate::yaml_output::{Map, Yaml};
 use std::ops::RangeInclusive;
 
-const SECOND: u128 = 1_000_000_000;
+const SECOND: u64 = 1_000_000_000;
 /// The range of `interval`, and the connectors' default.
-const INTERVALS: RangeInclusive<u128> = SECOND..=300 * SECOND;
-const THEIR_INTERVAL: u128 = 60 * SECOND;
+const INTERVALS: RangeInclusive<u64> = SECOND..=300 * SECOND;
+const THEIR_INTERVAL: u64 = 60 * SECOND;
 /// Our defaults of `wait` and `max_waiting`. Lower values would only pair fewer calls.
-const WAIT: u128 = 10 * SECOND;
+const WAIT: u64 = 10 * SECOND;
 const MAX_WAITING: u64 = 100_000;
 /// The dimensions that span metrics always have.
 const BUILT_IN: [&str; 5] = ["service.name", "span.name", "span.kind", "status.code", "collector.instance.id"];
@@ -73,7 +73,7 @@ pub(crate) fn convert(conversion: &mut Conversion, part: SourceSection<'_>, sect
     conversion.add_source(part, section, out);
 }
 
-fn span_metrics(conversion: &mut Conversion, part: SourceSection<'_>, interval: u128, out: &mut Map) {
+fn span_metrics(conversion: &mut Conversion, part: SourceSection<'_>, interval: u64, out: &mut Map) {
     out.put_if_set("namespace", conversion.text(part, "namespace").map(Yaml::Text));
     let excluded = conversion.texts(part, "exclude_dimensions");
     let is_excluded = |name: &&str| excluded.iter().any(|text| text.plain() == Some(name));
@@ -145,7 +145,7 @@ fn put_exponential(size: Option<u64>, out: &mut Map) {
 fn put_buckets(conversion: &mut Conversion, part: SourceSection<'_>, key: &str, out: &mut Map) {
     // A number without a unit is a number of nanoseconds.
     let read = |text: &Text| text.plain().and_then(|text| unit::nanoseconds(text).or_else(|| text.parse().ok()));
-    let Some(mut bounds) = conversion.texts(part, key).iter().map(read).collect::<Option<Vec<u128>>>() else {
+    let Some(mut bounds) = conversion.texts(part, key).iter().map(read).collect::<Option<Vec<u64>>>() else {
         return conversion.lost(part, part.at, format!("`{key}` could not be parsed"), "set `buckets` manually");
     };
     bounds.sort_unstable();
@@ -195,7 +195,7 @@ fn service_graph(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut
     conversion.put_flag(part, "virtual_node_extra_label", out, "virtual_node_label");
 }
 
-fn duration(conversion: &mut Conversion, part: SourceSection<'_>, key: &str) -> Option<u128> {
+fn duration(conversion: &mut Conversion, part: SourceSection<'_>, key: &str) -> Option<u64> {
     parsed(conversion, part, key, unit::nanoseconds)
 }
 

@@ -104,7 +104,7 @@ pub(crate) fn fit_times(conversion: &mut Conversion, part: SourceSection<'_>, ou
         _ => None,
     };
     let Some(wanted) = nanoseconds(out, "interval") else { return };
-    let interval = wanted.clamp(SCRAPE_INTERVAL_MIN.as_nanos(), SCRAPE_INTERVAL_MAX.as_nanos());
+    let interval = wanted.clamp(SCRAPE_INTERVAL_MIN.as_nanos() as u64, SCRAPE_INTERVAL_MAX.as_nanos() as u64);
     if interval != wanted {
         let what =
             format!("targets are scraped every {} instead of every {}", unit::print(interval), unit::print(wanted));

@@ -184,13 +184,7 @@ fn counted(number: u64, what: &str) -> String {
 
 /// Formats a duration in the largest unit that gives a value of at least 1.
 pub(super) fn age(seconds: f64) -> String {
-    let seconds = seconds as u64;
-    match seconds {
-        0..60 => format!("{seconds} s"),
-        60..3_600 => format!("{} min", seconds / 60),
-        3_600..86_400 => format!("{} h", seconds / 3_600),
-        _ => format!("{} d", seconds / 86_400),
-    }
+    model::quantity::print_age(seconds, 1)
 }
 
 /// Separates a backend's text from the advice that the gateway has appended to it, if any.

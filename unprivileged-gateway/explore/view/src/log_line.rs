@@ -10,8 +10,9 @@ use logs::loki::{LabelTable, is_on_lines, severity_level};
 use logs::{ansi, record};
 use model::envelope::{FrameKind, IntakeMetadata};
 use model::hex;
-use otlp_types::common::{InstrumentationScope, Resource};
-use otlp_types::logs::LogRecord;
+use opentelemetry_proto::tonic::common::v1::InstrumentationScope;
+use opentelemetry_proto::tonic::logs::v1::LogRecord;
+use opentelemetry_proto::tonic::resource::v1::Resource;
 use process::LineRecord;
 use std::collections::BTreeMap;
 use store::reader::router::labels_of;
@@ -85,11 +86,11 @@ fn shown_text(line: &[u8]) -> Box<str> {
 
 impl Line {
     pub(super) fn trace_hex(&self) -> String {
-        if self.trace_id == [0; 16] { String::new() } else { hex::encode(&self.trace_id) }
+        if self.trace_id == [0; 16] { String::new() } else { hex::encode(self.trace_id) }
     }
 
     pub(super) fn span_hex(&self) -> String {
-        if self.span_id == [0; 8] { String::new() } else { hex::encode(&self.span_id) }
+        if self.span_id == [0; 8] { String::new() } else { hex::encode(self.span_id) }
     }
 }
 

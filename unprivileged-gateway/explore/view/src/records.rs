@@ -7,9 +7,10 @@ use crate::value::{LINE_BYTES_MAX, VALUE_BYTES_MAX};
 use model::otlp::{FieldLimit, RequestKind, Shape, occurrences};
 use model::proto::otlp::{request, resource_group, scope_group};
 use model::wire::WireError;
-use otlp_types::common::{AnyValue, InstrumentationScope, KeyValue, Resource, any_value};
-use otlp_types::logs::LogRecord;
-use otlp_types::trace::Span;
+use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue, any_value};
+use opentelemetry_proto::tonic::logs::v1::LogRecord;
+use opentelemetry_proto::tonic::resource::v1::Resource;
+use opentelemetry_proto::tonic::trace::v1::Span;
 use prost::Message;
 
 /// The attribute that marks a record, resource or scope that the view has truncated.

@@ -13,8 +13,9 @@ use model::envelope::IntakeMetadata;
 use model::hex;
 use model::proto::otlp::{self, span_event, status};
 use model::wire::{Fields, Value, WireError};
-use otlp_types::common::{AnyValue, InstrumentationScope, KeyValue, Resource, any_value};
-use otlp_types::trace::{Span, span};
+use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue, any_value};
+use opentelemetry_proto::tonic::resource::v1::Resource;
+use opentelemetry_proto::tonic::trace::v1::{Span, span};
 use prost::Message;
 use serde_json::value::{RawValue, to_raw_value};
 use std::sync::Arc;
@@ -273,7 +274,7 @@ pub(super) fn origin(meta: &IntakeMetadata, number: usize, service: &str, mut re
 
 /// Returns hexadecimal digits, or an empty text for an ID that is not set.
 pub(super) fn shown_id(id: [u8; 8]) -> Box<str> {
-    if id == [0; 8] { "".into() } else { hex::encode(&id).into() }
+    if id == [0; 8] { "".into() } else { hex::encode(id).into() }
 }
 
 /// Whether a root span of a client only waits for a message, as the blocking commands of Redis and the polls of
@@ -305,7 +306,7 @@ pub(crate) fn is_waiting_for_work(name: &[u8]) -> bool {
 /// Returns a span without its attributes, events and resource.
 pub(super) fn brief(head: &SpanHead<'_>, origin: &SpanResource) -> api::Span {
     api::Span {
-        trace_id: hex::encode(&head.trace_id),
+        trace_id: hex::encode(head.trace_id),
         span_id: shown_id(head.span_id),
         parent_id: shown_id(head.parent_id),
         service: origin.service.clone(),

@@ -24,7 +24,7 @@ impl Needle {
 
 /// Parses a trace id of 32 hex digits in either case.
 pub(super) fn trace_id(text: &str) -> Option<[u8; 16]> {
-    model::hex::decode_array(text.as_bytes())
+    model::hex::decode_to_array(text).ok()
 }
 
 #[cfg(test)]

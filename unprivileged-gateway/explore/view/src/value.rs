@@ -3,8 +3,8 @@
 //! Values deeper than [`DEPTH_MAX`] or longer than [`VALUE_BYTES_MAX`] are truncated with a marker.
 
 use model::base64;
-use otlp_types::common::any_value::Value as Any;
-use otlp_types::common::{AnyValue, KeyValue};
+use opentelemetry_proto::tonic::common::v1::any_value::Value as Any;
+use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
 use serde_json::{Map, Value};
 
 /// The maximum nesting depth of lists and maps that is shown.
@@ -107,7 +107,7 @@ pub(super) fn metadata_name(name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use otlp_types::common::ArrayValue;
+    use opentelemetry_proto::tonic::common::v1::ArrayValue;
 
     fn any(value: Any) -> AnyValue {
         AnyValue { value: Some(value) }

@@ -66,7 +66,7 @@ fn main() {
     println!("bytes per line before compression: transcode {}, baseline {}", per_line(bodies[0]), per_line(bodies[1]));
 }
 
-/// This function and [`transcode`] are not inlined, because `benches/instructions.py` finds them by name.
+/// This function and [`transcode`] are not inlined, because `test_instructions.py` finds them by name.
 #[inline(never)]
 fn validate(payload: &[u8]) -> usize {
     (0..REQUESTS)

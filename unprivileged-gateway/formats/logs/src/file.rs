@@ -169,7 +169,7 @@ impl LogFileInfo {
             Some(_) => Some(format!("{directory}/{}", base_name(name)?)),
             None => self.is_docker().then(|| directory.to_owned()),
         });
-        base.unwrap_or_else(|| format!("{}:{}", file.root, hex::encode(&file.id)))
+        base.unwrap_or_else(|| format!("{}:{}", file.root, hex::encode(file.id)))
     }
 }
 

@@ -230,7 +230,7 @@ fn unescape(mut rest: &[u8]) -> Vec<u8> {
 fn unicode_escape(text: &[u8]) -> Option<(char, usize)> {
     let unit = |at: usize| {
         let digits = text.get(at..at + 6)?.strip_prefix(b"\\u")?;
-        Some(model::hex::number(digits)? as u16)
+        model::hex::decode_to_array(digits).ok().map(u16::from_be_bytes)
     };
     let character = char::decode_utf16([unit(0)?].into_iter().chain(unit(6))).next()?;
     let character = character.unwrap_or(char::REPLACEMENT_CHARACTER);

@@ -10,7 +10,7 @@
 //! # Where to start
 //!
 //! The number of a protobuf field is beside `proto/mod.rs`. A field of OTLP is also listed in `otlp/schema.rs` and in
-//! the crate `otlp-types`.
+//! the crate `opentelemetry-proto`.
 
 pub mod aliases;
 pub mod any_value;
@@ -23,6 +23,7 @@ pub mod drop_rule;
 pub mod edit;
 pub mod envelope;
 pub mod file_roots;
+pub mod foreign_quantity;
 pub mod generations;
 pub mod hex;
 pub mod ids;

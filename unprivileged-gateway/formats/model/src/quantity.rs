@@ -1,4 +1,4 @@
-//! Parses and prints sizes, durations and addresses.
+//! Parses and prints the sizes, durations and addresses of our own keys and flags.
 //!
 //! A value is an integer with a unit. A duration may have several of these (`1h30m`). Bare numbers and fractions are
 //! rejected, so that a printed value is exact.
@@ -9,14 +9,14 @@ use std::time::Duration;
 
 pub use ipc::duration::{InvalidQuantity, parse as parse_duration};
 
-/// The size units in order of preference. A value is printed with the first unit that divides it.
+/// The size units, largest first. A value is printed with the first unit that divides it.
 const SIZES: [(&str, u64); 8] = [
     ("TiB", 1 << 40),
     ("GiB", 1 << 30),
-    ("MiB", 1 << 20),
-    ("KiB", 1 << 10),
     ("GB", 1_000_000_000),
+    ("MiB", 1 << 20),
     ("MB", 1_000_000),
+    ("KiB", 1 << 10),
     ("kB", 1_000),
     ("B", 1),
 ];
@@ -29,34 +29,6 @@ pub fn parse_size(text: &str) -> Result<u64, InvalidQuantity> {
     }
     let factor = SIZES.iter().find(|(name, _)| *name == unit).ok_or(InvalidQuantity::Malformed)?.1;
     number.checked_mul(factor).ok_or(InvalidQuantity::TooLarge)
-}
-
-/// Parses a sum such as `1h30m`. `units` lists names and factors; each may occur once, in the order of the list.
-pub fn parse_with_units(text: &str, units: &[(&str, u64)]) -> Result<u64, InvalidQuantity> {
-    let mut rest = text;
-    let mut total: u64 = 0;
-    let mut smallest_allowed = 0;
-    loop {
-        let (number, tail) = split_number(rest)?;
-        let letters = tail.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(tail.len());
-        let (unit, next) = tail.split_at(letters);
-        if unit.is_empty() {
-            return Err(if next.is_empty() { InvalidQuantity::NoUnit } else { InvalidQuantity::Malformed });
-        }
-        let unit_index = units.iter().position(|(name, _)| *name == unit).ok_or(InvalidQuantity::Malformed)?;
-        if unit_index < smallest_allowed {
-            return Err(InvalidQuantity::Malformed);
-        }
-        smallest_allowed = unit_index + 1;
-        total = number
-            .checked_mul(units[unit_index].1)
-            .and_then(|part| total.checked_add(part))
-            .ok_or(InvalidQuantity::TooLarge)?;
-        if next.is_empty() {
-            return Ok(total);
-        }
-        rest = next;
-    }
 }
 
 /// Parses `127.0.0.1:4317`, `[::1]:4317` or `localhost:4317`. A listener binds one address, so `localhost` is IPv4.
@@ -124,6 +96,14 @@ pub fn print_duration(duration: Duration) -> String {
     // Days are easier to compare than weeks.
     let units = UNITS.into_iter().filter(|(name, _)| *name != "w");
     print_with_units(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX), units)
+}
+
+/// Formats an age with its `count` largest units, such as `3 h 12 min` with two.
+pub fn print_age(seconds: f64, count: usize) -> String {
+    let s = seconds as u64;
+    let parts = [(s / 86_400, "d"), (s / 3_600 % 24, "h"), (s / 60 % 60, "min"), (s % 60, "s")];
+    let shown = parts.into_iter().skip_while(|(number, unit)| *number == 0 && *unit != "s").take(count);
+    shown.map(|(number, unit)| format!("{number} {unit}")).collect::<Vec<_>>().join(" ")
 }
 
 /// Formats a duration as a sum of `units`, which are names and factors, largest first.

@@ -1,5 +1,6 @@
 //! The addresses and warnings that the gateway prints when it has started.
 
+use bytesize::ByteSize;
 use component::Endpoint;
 use config::{Auth, Config, Loaded, Secret};
 use model::signal::Signal;
@@ -49,7 +50,7 @@ pub(crate) fn banner(loaded: &Loaded, intake: &Intake, url: &str, listeners: &[E
             writeln!(out, "  {label:<11} {}{remark}", urls.join(", "))?;
         }
     }
-    writeln!(out, "  WAL         {} (at most {})", config.storage.path.display(), format_size(config.storage.max))?;
+    writeln!(out, "  WAL         {} (at most {})", config.storage.path.display(), ByteSize(config.storage.max))?;
 
     for destination in config.sent_without_tls() {
         writeln!(out, "  no TLS      {destination}")?;
@@ -92,11 +93,4 @@ fn open_listeners(config: &Config) -> Vec<String> {
         }
     }
     lines
-}
-
-fn format_size(bytes: u64) -> String {
-    match bytes {
-        b if b >= 1 << 30 => format!("{:.1} GiB", b as f64 / f64::from(1 << 30)),
-        b => format!("{} MiB", b >> 20),
-    }
 }

@@ -22,4 +22,4 @@ pub mod reload;
 pub mod run;
 pub mod status;
 mod streams;
-pub mod systemd;
+mod systemd;

@@ -16,7 +16,7 @@ use crate::reload::files::FileVersions;
 use crate::reload::{self, Parts, Plan, PlanError, Reloader, SharedServices};
 use crate::status::{Phase, Status};
 use crate::streams::report;
-use crate::systemd::Systemd;
+use crate::systemd;
 use admin::reloads::{ReloadHandle, ReloadRequests};
 use admin::wal_service::StoreAdmin;
 use admin::{Admin, NodeInfo};
@@ -93,7 +93,7 @@ async fn serve(loaded: Loaded, request: Request, first_versions: FileVersions) -
         () = running.leave_signal.triggered() => true,
     };
 
-    running.systemd.stopping();
+    systemd::stopping();
     running.status.set_phase(Phase::Draining);
     // A second signal skips the rest of the delay.
     tokio::select! {
@@ -253,7 +253,6 @@ struct Running {
     queries: Queries,
     active_config: Arc<ArcSwap<Config>>,
     cluster_auth: Option<edge::ClusterAuth>,
-    systemd: Systemd,
     /// Dropping it stops `tasks` and the supervisor.
     stop: DropGuard,
     leave_signal: leave::LeaveSignal,
@@ -341,11 +340,10 @@ async fn start(
 
     status.set_phase(Phase::Serving);
     cluster.activate();
-    let systemd = Systemd::from_environment();
     reload::service::start(reloads.clone());
-    systemd.ready(&format!("serving; the web UI is at {http_address}"));
+    systemd::ready(&format!("serving; the web UI is at {http_address}"));
     // This task is never stopped, so that the watchdog is also fed during shutdown.
-    tokio::spawn(systemd.clone().run_watchdog(Arc::new(status.clone())));
+    tokio::spawn(systemd::run_watchdog(Arc::new(status.clone())));
 
     let reloader = Reloader {
         request,
@@ -354,7 +352,6 @@ async fn start(
         parts,
         admin,
         telemetry,
-        systemd: systemd.clone(),
         reloads,
         applied: (crate::reload::fingerprint(loaded), None),
     };
@@ -370,7 +367,6 @@ async fn start(
         queries,
         active_config,
         cluster_auth,
-        systemd,
         stop,
         leave_signal,
         keep_alive,

@@ -16,7 +16,7 @@ const LAYERS: [&[&str]; 12] = [
     &["process", "bloom"],
     &["expression", "sampling"],
     &["logs", "metrics", "pprof"],
-    &["model", "otlp-types", "wal", "cluster", "retry", "api"],
+    &["model", "wal", "cluster", "retry", "api"],
     &["ipc", "ebpf-abi"],
 ];
 /// This layer and those below it have no runtime, network or clock.
@@ -50,30 +50,18 @@ fn tree(package: &str) -> BTreeSet<String> {
 
 #[test]
 fn pure_crates_do_not_depend_on_runtime_network_or_clock_crates() {
-    const FORBIDDEN: [&str; 12] = [
-        "tokio",
-        "hyper",
-        "h2",
-        "tonic",
-        "reqwest",
-        "axum",
-        "rustls",
-        "kube",
-        "k8s-openapi",
-        "chrono",
-        "jiff",
-        "quinn",
-    ];
+    const FORBIDDEN: [&str; 11] =
+        ["tokio", "hyper", "h2", "tonic", "reqwest", "axum", "rustls", "kube", "k8s-openapi", "chrono", "quinn"];
     for package in LAYERS[FIRST_PURE_LAYER..].concat().into_iter().chain(["convert"]) {
         let found = tree(package);
-        // `logs` needs the calendar and the time zones of jiff.
-        let is_forbidden = |name: &&&str| found.contains(**name) && !(**name == "jiff" && found.contains("logs"));
-        let forbidden: Vec<_> = FORBIDDEN.iter().filter(is_forbidden).collect();
+        let forbidden: Vec<_> = FORBIDDEN.iter().filter(|name| found.contains(**name)).collect();
         assert!(forbidden.is_empty(), "{package} must not depend on {forbidden:?}");
     }
-    let logs = concat!(env!("CARGO_MANIFEST_DIR"), "/../formats/logs/src");
-    let found = std::process::Command::new("grep").args(["-rlE", "(Timestamp|ZonedDateTime)::now", logs]).output();
-    assert_eq!(found.expect("failed to run grep").status.code(), Some(1), "logs must not read jiff's clock");
+
+    // These crates need the calendar and the time zones of jiff.
+    let sources = ["formats", "rules"].map(|directory| root().join("unprivileged-gateway").join(directory));
+    let found = Command::new("grep").args(["-rlE", "(Timestamp|ZonedDateTime)::now"]).args(sources).output();
+    assert_eq!(found.expect("failed to run grep").status.code(), Some(1), "no pure crate may read jiff's clock");
 }
 
 #[test]
@@ -145,11 +133,8 @@ fn only_the_chosen_tls_libraries_are_built() {
 }
 
 #[test]
-fn the_gateway_is_built_without_large_dependencies_that_it_does_not_need() {
-    let found = tree("gateway");
-    for forbidden in ["opentelemetry_sdk", "hickory-resolver", "icu_normalizer"] {
-        assert!(!found.contains(forbidden), "{forbidden} is in the tree, and makes every first build slower");
-    }
+fn the_gateway_is_built_without_icu() {
+    assert!(!tree("gateway").contains("icu_normalizer"), "ICU is in the tree, and makes every first build slower");
 }
 
 #[test]

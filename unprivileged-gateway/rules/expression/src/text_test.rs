@@ -62,7 +62,8 @@ const UNITS: [(&str, i64); 7] = [
     ("h", 3_600_000_000_000),
 ];
 
-/// Reads `250ms` or `1m30.5s`.
+/// Reads `250ms` or `1m30.5s`. jiff cannot do this, because it takes the time of day `12:30:00` for a duration, and
+/// rejects `1.5h30m`, which Go accepts.
 pub(crate) fn duration_ns(mut rest: &str) -> Option<i64> {
     let mut sum = None;
     while !rest.is_empty() {

@@ -6,11 +6,12 @@
 
 use crate::destination_info::{DestinationInfo, Request};
 use model::destination::ExportProtocol;
-use otlp_types::common::any_value::Value;
-use otlp_types::common::{AnyValue, InstrumentationScope, KeyValue, Resource};
-use otlp_types::trace::span::SpanKind;
-use otlp_types::trace::status::StatusCode;
-use otlp_types::trace::{ResourceSpans, ScopeSpans, Span, Status, TracesData};
+use opentelemetry_proto::tonic::common::v1::any_value::Value;
+use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue};
+use opentelemetry_proto::tonic::resource::v1::Resource;
+use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
+use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
+use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status, TracesData};
 use parking_lot::Mutex;
 use prost::Message as _;
 use std::collections::VecDeque;

@@ -1,9 +1,9 @@
 //! Parses and formats durations in Prometheus' syntax, such as `30s`, `1m30s` or `1d`.
-//!
-//! Unlike the configuration's durations they have weeks and years, and no micro- or nanoseconds.
 
-use model::quantity::{parse_with_units, print_with_units};
+use model::quantity::print_with_units;
 use std::time::Duration;
+
+pub(super) use model::foreign_quantity::duration as parse;
 
 /// The units in milliseconds, largest first. A year is 365 days.
 const UNITS: [(&str, u64); 7] = [
@@ -15,11 +15,6 @@ const UNITS: [(&str, u64); 7] = [
     ("s", 1_000),
     ("ms", 1),
 ];
-
-/// Parses a duration such as `1h30m`. Each unit may occur once, from largest to smallest. `0` needs no unit.
-pub(super) fn parse(text: &str) -> Option<Duration> {
-    if text == "0" { Some(Duration::ZERO) } else { parse_with_units(text, &UNITS).ok().map(Duration::from_millis) }
-}
 
 /// Formats a duration such as `1m30s`, truncated to milliseconds. Weeks and years are used only if they divide it.
 pub(super) fn print(duration: Duration) -> String {
@@ -49,9 +44,6 @@ mod tests {
             let duration = parse(text);
             assert_eq!(duration, Some(Duration::from_millis(ms)), "{text}");
             assert_eq!(duration.map(print).as_deref(), Some(printed));
-        }
-        for text in ["", "30", "s", "1m1h", "1s1s", "1.5s", "-1s", "30S", "99999999999999999y", "1s "] {
-            assert_eq!(parse(text), None, "{text}");
         }
     }
 }

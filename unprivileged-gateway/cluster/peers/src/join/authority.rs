@@ -82,7 +82,7 @@ impl Authority {
 
         let mut secret = [0; 32];
         SystemRandom::new().fill(&mut secret).map_err(|_| failed("the system has no random numbers"))?;
-        let written = private_file::replace(&path, model::hex::encode(&secret).as_bytes());
+        let written = private_file::replace(&path, model::hex::encode(secret).as_bytes());
         written.map_err(|error| AuthorityError::Write(path, error))?;
         Authority::open(join, storage)
     }

@@ -96,14 +96,14 @@ impl Identity {
     pub fn name_at(&self, token: &Token) -> Result<Option<String>, IdentityError> {
         let stored = self.read()?;
         let certificate =
-            base64::decode(&stored.certificate).filter(|_| stored.core_key == hex::encode(&token.core_key));
+            base64::decode(&stored.certificate).filter(|_| stored.core_key == hex::encode(token.core_key));
         Ok(certificate.and_then(|der| net::certificate::names(&der).pop()))
     }
 
     /// Whether the edge has joined with this token, or with a later one of the same core.
     pub fn has_used(&self, token: &Token) -> Result<bool, IdentityError> {
         let stored = self.read()?;
-        Ok(stored.core_key == hex::encode(&token.core_key) && stored.invited_ms >= token.invited_ms)
+        Ok(stored.core_key == hex::encode(token.core_key) && stored.invited_ms >= token.invited_ms)
     }
 
     /// Returns the settings for a connection to the core, or `None` if the edge has not joined.
@@ -114,7 +114,7 @@ impl Identity {
         }
 
         let decode = |text: &str| base64::decode(text).unwrap_or_default();
-        let core_key = hex::decode_array(stored.core_key.as_bytes()).unwrap_or_default();
+        let core_key = hex::decode_to_array(&stored.core_key).unwrap_or_default();
         let key = PrivatePkcs8KeyDer::from(decode(&stored.key)).into();
         let config =
             pinned(core_key).and_then(|it| it.with_client_auth_cert(vec![decode(&stored.certificate).into()], key));
@@ -151,7 +151,7 @@ impl Identity {
         let mut stored =
             Stored { key, certificate: base64::encode(certificate), next_key: String::new(), ..self.read()? };
         if let Some(token) = token {
-            stored.core_key = hex::encode(&token.core_key);
+            stored.core_key = hex::encode(token.core_key);
             stored.invited_ms = token.invited_ms;
         }
         self.write(&stored)

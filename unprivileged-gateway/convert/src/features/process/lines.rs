@@ -179,12 +179,12 @@ fn limits(conversion: &mut Conversion, part: SourceSection<'_>) -> Result<Vec<St
     let mut given = |name: &str| conversion.plain(part, name).filter(|it| !it.is_empty() && !it.starts_with('0'));
     let mut conditions = Vec::new();
     if let Some(age) = given("older_than") {
-        let nanoseconds = unit::duration(&age).and_then(|age| unit::nanoseconds(&age));
+        let nanoseconds = unit::nanoseconds(&age);
         let seconds = nanoseconds.ok_or("its `older_than` is not a duration")?.div_ceil(1_000_000_000);
         conditions.push(format!("log.time < Now() - Duration(\"{seconds}s\")"));
     }
     if let Some(length) = given("longer_than") {
-        let bytes = unit::size(&length).and_then(|size| unit::bytes(&size)).ok_or("its `longer_than` is not a size")?;
+        let bytes = unit::bytes(&length).ok_or("its `longer_than` is not a size")?;
         conditions.push(format!("Len(log.body) > {bytes}"));
     }
     Ok(conditions)

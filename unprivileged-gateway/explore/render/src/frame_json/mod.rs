@@ -253,7 +253,7 @@ fn origin(origin: &FrameOrigin) -> String {
             format!("hop {node}/{}-{:016x}/{seq}", epoch.counter, epoch.random)
         }
         FrameOrigin::LogBytes { file, offset, len } => {
-            format!("file {}.{}@{offset}+{len}", hex::encode(&file.id), file.generation)
+            format!("file {}.{}@{offset}+{len}", hex::encode(file.id), file.generation)
         }
         FrameOrigin::Stack { start, seq } => format!("stack {}/{seq}", hex::encode(start)),
         FrameOrigin::Journal { journal, seq, .. } => format!("journal {}/{seq}", hex::encode(journal)),

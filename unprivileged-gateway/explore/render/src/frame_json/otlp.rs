@@ -11,7 +11,7 @@ use model::proto::otlp::{
 };
 use model::signal::Signal;
 use model::wire::{Fields, Value};
-use otlp_types::{logs, metrics, trace};
+use opentelemetry_proto::tonic::{logs::v1 as logs, metrics::v1 as metrics, trace::v1 as trace};
 use prost::Message;
 use serde::ser::{Error as _, SerializeMap};
 use serde::{Serialize, Serializer};
@@ -207,8 +207,8 @@ impl Serialize for Part<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use otlp_types::common::Resource;
-    use otlp_types::metrics::metric::Data;
+    use opentelemetry_proto::tonic::metrics::v1::metric::Data;
+    use opentelemetry_proto::tonic::resource::v1::Resource;
 
     /// A number of empty messages that is too large to decode at once.
     const MANY: usize = DECODED_BYTES_MAX / 40;

@@ -222,10 +222,10 @@ fn the_timestamps_of_one_request_are_limited() {
 
 #[test]
 fn metrics_that_come_as_otlp_show_their_sums_and_histograms_their_count() {
-    use otlp_types::metrics as m;
-    use otlp_types::metrics::MetricsData;
-    use otlp_types::metrics::exponential_histogram_data_point::Buckets;
-    use otlp_types::metrics::metric::Data;
+    use opentelemetry_proto::tonic::metrics::v1 as m;
+    use opentelemetry_proto::tonic::metrics::v1::MetricsData;
+    use opentelemetry_proto::tonic::metrics::v1::exponential_histogram_data_point::Buckets;
+    use opentelemetry_proto::tonic::metrics::v1::metric::Data;
     use prost::Message;
     let view = view();
     let metric = |name: &str, data| m::Metric { name: name.to_owned(), data: Some(data), ..Default::default() };

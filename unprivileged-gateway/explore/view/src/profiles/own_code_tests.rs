@@ -3,9 +3,10 @@
 use super::*;
 use crate::View;
 use ipc::stacks::StringTable;
-use otlp_types::common::any_value::Value;
-use otlp_types::common::{AnyValue, KeyValue, Resource};
-use otlp_types::trace::{ResourceSpans, ScopeSpans, Span, TracesData};
+use opentelemetry_proto::tonic::common::v1::any_value::Value;
+use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
+use opentelemetry_proto::tonic::resource::v1::Resource;
+use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, TracesData};
 use pprof::{Limits, Location, ProfileHeader, Stack, Tables};
 use prost::Message;
 use std::time::Duration;

@@ -9,8 +9,8 @@ use crate::span::SpanResource;
 use api::{Instance, ProcessSamples};
 use model::envelope::{FrameKind, IntakeMetadata};
 use model::otlp::RequestKind;
-use otlp_types::common::Resource;
-use otlp_types::common::any_value::Value;
+use opentelemetry_proto::tonic::common::v1::any_value::Value;
+use opentelemetry_proto::tonic::resource::v1::Resource;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 const LINKS_MAX: usize = 8192;

@@ -94,7 +94,7 @@ impl Outline {
             statement: head(&statement, NAME_BYTES_MAX).to_owned(),
             exception: head(&exception, NAME_BYTES_MAX).to_owned(),
             exception_message: shown_message(&message).to_owned(),
-            trace_id: hex::encode(&span.trace_id),
+            trace_id: hex::encode(span.trace_id),
             id: u64::from_be_bytes(span.span_id),
             parent: u64::from_be_bytes(span.parent_id),
             service: origin.service.to_string(),

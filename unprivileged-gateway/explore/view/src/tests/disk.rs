@@ -122,7 +122,9 @@ async fn texts_are_indexed_only_some_seconds_after_a_search_for_one() {
 async fn a_number_is_found_in_every_form_without_an_index() {
     let node = [Node::retaining()];
     let with = |value| LogRecord { attributes: vec![typed("order", value)], ..record(T0, 9, "paid") };
-    let list = otlp_types::common::ArrayValue { values: vec![AnyValue { value: Some(Any::IntValue(480_100)) }] };
+    let list = opentelemetry_proto::tonic::common::v1::ArrayValue {
+        values: vec![AnyValue { value: Some(Any::IntValue(480_100)) }],
+    };
     let matching = vec![
         record(T0, 9, "order 480100"),
         record(T0, 9, "order 480\x1b[1m100"),

@@ -12,10 +12,11 @@ pub(crate) mod stored_view;
 
 use super::*;
 use api::{LogLine, LogsResponse, TracesResponse};
-use otlp_types::common::any_value::Value as Any;
-use otlp_types::common::{AnyValue, InstrumentationScope, KeyValue, Resource};
-use otlp_types::logs::{LogRecord, LogsData, ResourceLogs, ScopeLogs};
-use otlp_types::trace::{ResourceSpans, ScopeSpans, Span, Status, TracesData};
+use opentelemetry_proto::tonic::common::v1::any_value::Value as Any;
+use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue};
+use opentelemetry_proto::tonic::logs::v1::{LogRecord, LogsData, ResourceLogs, ScopeLogs};
+use opentelemetry_proto::tonic::resource::v1::Resource;
+use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status, TracesData};
 use prost::Message as _;
 use stored_view::StoredView;
 
@@ -345,7 +346,7 @@ fn typed(key: &str, value: Any) -> KeyValue {
 
 /// Returns one value of every type.
 fn values() -> Vec<Any> {
-    use otlp_types::common::{ArrayValue, KeyValueList};
+    use opentelemetry_proto::tonic::common::v1::{ArrayValue, KeyValueList};
     let number = |value| AnyValue { value: Some(Any::DoubleValue(value)) };
     let list = || Any::ArrayValue(ArrayValue { values: vec![number(2.0), number(0.5), AnyValue { value: None }] });
     let bytes = Any::BytesValue(vec![1, 2, 255, 0]);

@@ -3,7 +3,7 @@
 use super::*;
 use ::metrics::spans::{Analyzer, Input};
 use api::{NodeKind, ServiceResponse};
-use otlp_types::trace::span::Event;
+use opentelemetry_proto::tonic::trace::v1::span::Event;
 
 const CLIENT: i32 = 3;
 const PRODUCER: i32 = 4;

@@ -214,39 +214,20 @@ fn number_after(text: &str, marker: &str) -> Option<u64> {
 
 /// Parses a leading timestamp such as `2026-12-23T10:13:11Z` into Unix seconds.
 fn seconds(text: &str) -> Option<u64> {
-    let part = |from: usize, to: usize| text.get(from..to)?.parse::<i64>().ok();
-    let year = part(0, 4)?;
-    let month = part(5, 7)?;
-    let day = part(8, 10)?;
-    let hour = part(11, 13)?;
-    let minute = part(14, 16)?;
-    let second = part(17, 19)?;
-    let days = crate::cri::days(year, month, day);
-    u64::try_from(((days * 24 + hour) * 60 + minute) * 60 + second).ok()
+    Some(nanoseconds(text)? / 1_000_000_000)
 }
 
-/// Parses a leading timestamp such as `2026-12-23 10:13:11.05 +0000 UTC` into Unix nanoseconds.
+/// Parses a leading timestamp in UTC, such as `2026-12-23 10:13:11.05 +0000 UTC`, into Unix nanoseconds.
 fn nanoseconds(text: &str) -> Option<u64> {
-    let fraction = text.get(19..)?.strip_prefix('.').unwrap_or_default();
-    let digits = fraction.bytes().take_while(u8::is_ascii_digit).take(9);
-    let (value, length) =
-        digits.fold((0, 0), |(value, length), digit| (value * 10 + u64::from(digit - b'0'), length + 1));
-    Some(seconds(text)?.checked_mul(1_000_000_000)? + value * 10_u64.pow(9 - length))
+    let time: jiff::civil::DateTime = text.split(['Z', '+']).next()?.trim_end().parse().ok()?;
+    jiff::tz::Offset::UTC.to_timestamp(time).ok()?.as_nanosecond().try_into().ok()
 }
 
 /// Returns the per-stream limit in bytes per second, if a 429 response states it as in `(limit: 100KB/sec)`.
 pub fn stream_rate(body: &str) -> Option<u64> {
     let (_, rest) = body.split_once("er stream rate limit exceeded (limit: ")?;
     let (size, _) = rest.split_once("/sec")?;
-    let digits = size.bytes().take_while(|b| b.is_ascii_digit() || *b == b'.').count();
-    let unit = match size.get(digits..)? {
-        "B" => 1.0,
-        "KB" => 1024.0,
-        "MB" => 1_048_576.0,
-        "GB" => 1_073_741_824.0,
-        _ => return None,
-    };
-    size.get(..digits)?.parse::<f64>().ok().map(|size| (size * unit) as u64)
+    model::foreign_quantity::binary_size(size)
 }
 
 /// The labels that Loki adds to a stream and includes in its messages.

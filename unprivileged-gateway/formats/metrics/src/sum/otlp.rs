@@ -8,14 +8,15 @@ use model::attributes;
 use model::edit::last;
 use model::proto::otlp::{metric, metric_data, sum};
 use model::wire::{self, Fields};
-use otlp_types::common::{AnyValue, InstrumentationScope, KeyValue, Resource, any_value};
-use otlp_types::metrics::exponential_histogram_data_point::Buckets;
-use otlp_types::metrics::metric::Data;
-use otlp_types::metrics::number_data_point::Value;
-use otlp_types::metrics::{
+use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue, any_value};
+use opentelemetry_proto::tonic::metrics::v1::exponential_histogram_data_point::Buckets;
+use opentelemetry_proto::tonic::metrics::v1::metric::Data;
+use opentelemetry_proto::tonic::metrics::v1::number_data_point::Value;
+use opentelemetry_proto::tonic::metrics::v1::{
     AggregationTemporality, ExponentialHistogram, ExponentialHistogramDataPoint, Gauge, Histogram, HistogramDataPoint,
     Metric, MetricsData, NumberDataPoint, ResourceMetrics, ScopeMetrics, Sum,
 };
+use opentelemetry_proto::tonic::resource::v1::Resource;
 use prost::Message;
 
 const SCOPE: &str = "bulkhead/sum";

@@ -321,7 +321,7 @@ fn each_tenant_has_its_own_types_on_every_member() {
 
 #[test]
 fn a_sum_of_otlp_points_begins_with_a_zero() {
-    use otlp_types::metrics::{MetricsData, metric::Data, number_data_point::Value};
+    use opentelemetry_proto::tonic::metrics::v1::{MetricsData, metric::Data, number_data_point::Value};
     let aggregator = &mut aggregator("a");
     let mut delta = part(Kind::Delta, 1, 3, Some(100.0));
     delta.shape.form = Form::MonotonicSum.into();
@@ -330,7 +330,7 @@ fn a_sum_of_otlp_points_begins_with_a_zero() {
     let request = MetricsData::decode(&requests(aggregator, &Registry::default(), 15)[..]).unwrap();
     let metrics = request.resource_metrics.iter().map(|resource| &resource.scope_metrics[0].metrics[0].data);
     let points = metrics.map(|data| if let Some(Data::Sum(sum)) = data { &sum.data_points[0] } else { panic!() });
-    let points: Vec<_> = points.map(|point| (point.time_unix_nano / 1_000_000, point.value.clone())).collect();
+    let points: Vec<_> = points.map(|point| (point.time_unix_nano / 1_000_000, point.value)).collect();
     assert_eq!(points, [(ms(3), Some(Value::AsDouble(0.0))), (ms(10), Some(Value::AsDouble(100.0)))]);
 }
 

@@ -9,7 +9,7 @@
 
 mod merge;
 mod repair;
-pub(crate) mod schema;
+pub mod schema;
 mod shape;
 mod times;
 

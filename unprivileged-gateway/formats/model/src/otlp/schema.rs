@@ -1,6 +1,8 @@
-//! Describes each OTLP message by a table with the number and type of its fields.
+//! Describes each OTLP message by one table of its fields, for validation and for the reader of OTLP/JSON.
 //!
-//! Limitation: the tables are not generated. A test compares them with prost on tens of thousands of damaged requests.
+//! The tables follow `common`, `resource`, `logs`, `trace` and `metrics` of opentelemetry-proto 1.x. Tests compare them
+//! with its descriptors, and with prost on tens of thousands of damaged requests. Limitation: a field that is added
+//! upstream is not validated, and is ignored in JSON, until its row is added here.
 
 use crate::proto::otlp::{
     any_value, array_value, buckets, entity_ref, exemplar, exponential_histogram, exponential_histogram_data_point,
@@ -9,9 +11,48 @@ use crate::proto::otlp::{
     scope_metrics, scope_spans, span, span_event, span_link, status, sum, summary, summary_data_point, traces_data,
     value_at_quantile,
 };
-use FieldType::{
-    Bytes, Fixed32 as F32, Fixed64 as F64, Fixed64s as F64s, Id, Message as M, Text, Time, Varint, Varints,
-};
+
+#[derive(Clone, Copy)]
+pub enum Type {
+    Text,
+    Base64,
+    /// A trace ID or span ID of this many bytes, or empty. OTLP encodes it in hex, unlike protobuf's JSON mapping.
+    Id(usize),
+    Bool,
+    Int32,
+    Int64,
+    Uint32,
+    Uint64,
+    Sint32,
+    Fixed32,
+    Fixed64,
+    /// The time of a log record. One that does not fit into 64 bits is repaired.
+    LogTime,
+    /// The time of a data point.
+    PointTime,
+    Sfixed64,
+    Double,
+    /// An enum, given by number or by name.
+    Enum(&'static [&'static str]),
+    Message(&'static MessageSchema),
+}
+
+/// Whether a field is repeated, and whether its default value is written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Presence {
+    /// The default value is omitted.
+    Plain,
+    /// The default value is written too. This applies to members of a oneof and to `optional` fields.
+    Explicit,
+    Repeated,
+}
+
+pub struct Field {
+    pub name: &'static str,
+    pub number: u32,
+    pub kind: Type,
+    pub presence: Presence,
+}
 
 /// The type of a field, in as much detail as validation needs.
 #[derive(Clone, Copy)]
@@ -32,13 +73,38 @@ pub(crate) enum FieldType {
     Message(&'static MessageSchema),
 }
 
+impl FieldType {
+    const fn of(field: &Field) -> FieldType {
+        let is_repeated = matches!(field.presence, Presence::Repeated);
+        match field.kind {
+            Type::Text => FieldType::Text,
+            Type::Base64 => FieldType::Bytes,
+            Type::Id(length) => FieldType::Id(length as u8),
+            Type::Message(inner) => FieldType::Message(inner),
+            Type::LogTime | Type::PointTime => FieldType::Time,
+            Type::Fixed32 => FieldType::Fixed32,
+            Type::Fixed64 | Type::Sfixed64 | Type::Double if is_repeated => FieldType::Fixed64s,
+            Type::Fixed64 | Type::Sfixed64 | Type::Double => FieldType::Fixed64,
+            Type::Bool | Type::Int32 | Type::Int64 | Type::Uint32 | Type::Uint64 | Type::Sint32 | Type::Enum(_) => {
+                if is_repeated {
+                    FieldType::Varints
+                } else {
+                    FieldType::Varint
+                }
+            }
+        }
+    }
+}
+
 /// The highest field number of any OTLP message below.
 pub(super) const NUMBER_MAX: usize = span::FLAGS as usize;
 
-/// The fields of one message by number. `item` is set for the messages that [`super::Counts`] counts.
-pub(crate) struct MessageSchema {
-    pub(super) name: &'static str,
+pub struct MessageSchema {
+    pub name: &'static str,
+    pub declared: &'static [Field],
+    /// The types of the declared fields, by number.
     pub(crate) fields: [FieldType; NUMBER_MAX + 1],
+    /// [`super::Counts`] counts messages of this type.
     pub(super) item: bool,
     /// The items are inside a oneof, so those of a replaced variant do not count.
     pub(super) oneof: bool,
@@ -54,306 +120,310 @@ impl MessageSchema {
     pub(super) fn knows(&self, number: u32) -> bool {
         !matches!(self.fields.get(number as usize), None | Some(FieldType::Unknown))
     }
-}
 
-const fn shape(name: &'static str, fields: &[(u32, FieldType)]) -> MessageSchema {
-    let mut by_number = [FieldType::Unknown; NUMBER_MAX + 1];
-    let mut i = 0;
-    while i < fields.len() {
-        by_number[fields[i].0 as usize] = fields[i].1;
-        i += 1;
+    const fn item(self) -> MessageSchema {
+        MessageSchema { item: true, ..self }
     }
-    MessageSchema { name, fields: by_number, item: false, oneof: false, singular: 0, choice: false, ids: 0 }
+
+    const fn oneof(self) -> MessageSchema {
+        MessageSchema { oneof: true, ..self }
+    }
+
+    const fn choice(self) -> MessageSchema {
+        MessageSchema { choice: true, ..self }
+    }
+
+    const fn required_ids(self, ids: u32) -> MessageSchema {
+        MessageSchema { ids, ..self }
+    }
 }
 
-const fn item(mut shape: MessageSchema) -> MessageSchema {
-    shape.item = true;
-    shape
+pub const fn message(name: &'static str, declared: &'static [Field]) -> MessageSchema {
+    let mut fields = [FieldType::Unknown; NUMBER_MAX + 1];
+    let mut singular = 0;
+    let mut rest = declared;
+    while let [field, later @ ..] = rest {
+        fields[field.number as usize] = FieldType::of(field);
+        if matches!((field.kind, field.presence), (Type::Message(_), Presence::Plain | Presence::Explicit)) {
+            singular |= 1 << field.number;
+        }
+        rest = later;
+    }
+    MessageSchema { name, declared, fields, item: false, oneof: false, singular, choice: false, ids: 0 }
 }
 
-const fn oneof(mut shape: MessageSchema) -> MessageSchema {
-    shape.oneof = true;
-    shape
+pub const fn one(name: &'static str, number: u32, kind: Type) -> Field {
+    Field { name, number, kind, presence: Presence::Plain }
 }
 
-const fn singular(mut shape: MessageSchema, number: u32) -> MessageSchema {
-    shape.singular |= 1 << number;
-    shape
+const fn explicit(name: &'static str, number: u32, kind: Type) -> Field {
+    Field { name, number, kind, presence: Presence::Explicit }
 }
 
-const fn required_ids(mut shape: MessageSchema, ids: u32) -> MessageSchema {
-    shape.ids = ids;
-    shape
+pub const fn many(name: &'static str, number: u32, kind: Type) -> Field {
+    Field { name, number, kind, presence: Presence::Repeated }
 }
 
-const fn choice(mut shape: MessageSchema) -> MessageSchema {
-    shape.choice = true;
-    shape
+const TRACE_ID: Type = Type::Id(16);
+const SPAN_ID: Type = Type::Id(8);
+
+macro_rules! messages {
+    ($($name:ident = $message:expr;)*) => {
+        $(pub static $name: MessageSchema = $message;)*
+        /// All messages, for the test that compares them with the published descriptors.
+        pub static ALL: &[&MessageSchema] = &[$(&$name),*];
+    };
 }
 
-// opentelemetry.proto.common.v1 and resource.v1
-pub(super) static ANY_VALUE: MessageSchema = choice(singular(
-    singular(
-        shape(
-            "AnyValue",
-            &[
-                (any_value::STRING_VALUE, Text),
-                (any_value::BOOL_VALUE, Varint),
-                (any_value::INT_VALUE, Varint),
-                (any_value::DOUBLE_VALUE, F64),
-                (any_value::ARRAY_VALUE, M(&ARRAY_VALUE)),
-                (any_value::KVLIST_VALUE, M(&KEY_VALUE_LIST)),
-                (any_value::BYTES_VALUE, Bytes),
-                (any_value::STRING_VALUE_STRINDEX, Varint),
-            ],
-        ),
-        any_value::ARRAY_VALUE,
-    ),
-    any_value::KVLIST_VALUE,
-));
-static ARRAY_VALUE: MessageSchema = shape("ArrayValue", &[(array_value::VALUES, M(&ANY_VALUE))]);
-static KEY_VALUE_LIST: MessageSchema = shape("KeyValueList", &[(key_value_list::VALUES, M(&KEY_VALUE))]);
-pub(super) static KEY_VALUE: MessageSchema = singular(
-    shape("KeyValue", &[(key_value::KEY, Text), (key_value::VALUE, M(&ANY_VALUE)), (key_value::KEY_STRINDEX, Varint)]),
-    key_value::VALUE,
-);
-pub(super) static SCOPE: MessageSchema = shape(
-    "InstrumentationScope",
-    &[
-        (instrumentation_scope::NAME, Text),
-        (instrumentation_scope::VERSION, Text),
-        (instrumentation_scope::ATTRIBUTES, M(&KEY_VALUE)),
-        (instrumentation_scope::DROPPED_ATTRIBUTES_COUNT, Varint),
-    ],
-);
-static ENTITY_REF: MessageSchema = shape(
-    "EntityRef",
-    &[
-        (entity_ref::SCHEMA_URL, Text),
-        (entity_ref::TYPE, Text),
-        (entity_ref::ID_KEYS, Text),
-        (entity_ref::DESCRIPTION_KEYS, Text),
-    ],
-);
-pub(super) static RESOURCE: MessageSchema = shape(
-    "Resource",
-    &[
-        (resource::ATTRIBUTES, M(&KEY_VALUE)),
-        (resource::DROPPED_ATTRIBUTES_COUNT, Varint),
-        (resource::ENTITY_REFS, M(&ENTITY_REF)),
-    ],
-);
+const TEMPORALITY: Type = Type::Enum(&[
+    "AGGREGATION_TEMPORALITY_UNSPECIFIED",
+    "AGGREGATION_TEMPORALITY_DELTA",
+    "AGGREGATION_TEMPORALITY_CUMULATIVE",
+]);
+const SPAN_KIND: Type = Type::Enum(&[
+    "SPAN_KIND_UNSPECIFIED",
+    "SPAN_KIND_INTERNAL",
+    "SPAN_KIND_SERVER",
+    "SPAN_KIND_CLIENT",
+    "SPAN_KIND_PRODUCER",
+    "SPAN_KIND_CONSUMER",
+]);
+const STATUS_CODE: Type = Type::Enum(&["STATUS_CODE_UNSET", "STATUS_CODE_OK", "STATUS_CODE_ERROR"]);
+const SEVERITY: Type = Type::Enum(&[
+    "SEVERITY_NUMBER_UNSPECIFIED",
+    "SEVERITY_NUMBER_TRACE",
+    "SEVERITY_NUMBER_TRACE2",
+    "SEVERITY_NUMBER_TRACE3",
+    "SEVERITY_NUMBER_TRACE4",
+    "SEVERITY_NUMBER_DEBUG",
+    "SEVERITY_NUMBER_DEBUG2",
+    "SEVERITY_NUMBER_DEBUG3",
+    "SEVERITY_NUMBER_DEBUG4",
+    "SEVERITY_NUMBER_INFO",
+    "SEVERITY_NUMBER_INFO2",
+    "SEVERITY_NUMBER_INFO3",
+    "SEVERITY_NUMBER_INFO4",
+    "SEVERITY_NUMBER_WARN",
+    "SEVERITY_NUMBER_WARN2",
+    "SEVERITY_NUMBER_WARN3",
+    "SEVERITY_NUMBER_WARN4",
+    "SEVERITY_NUMBER_ERROR",
+    "SEVERITY_NUMBER_ERROR2",
+    "SEVERITY_NUMBER_ERROR3",
+    "SEVERITY_NUMBER_ERROR4",
+    "SEVERITY_NUMBER_FATAL",
+    "SEVERITY_NUMBER_FATAL2",
+    "SEVERITY_NUMBER_FATAL3",
+    "SEVERITY_NUMBER_FATAL4",
+]);
 
-// opentelemetry.proto.logs.v1
-pub(super) static LOGS_REQUEST: MessageSchema =
-    shape("ExportLogsServiceRequest", &[(logs_data::RESOURCE_LOGS, M(&RESOURCE_LOGS))]);
-static RESOURCE_LOGS: MessageSchema = shape(
-    "ResourceLogs",
-    &[
-        (resource_logs::RESOURCE, M(&RESOURCE)),
-        (resource_logs::SCOPE_LOGS, M(&SCOPE_LOGS)),
-        (resource_logs::SCHEMA_URL, Text),
-    ],
-);
-static SCOPE_LOGS: MessageSchema = shape(
-    "ScopeLogs",
-    &[(scope_logs::SCOPE, M(&SCOPE)), (scope_logs::LOG_RECORDS, M(&LOG_RECORD)), (scope_logs::SCHEMA_URL, Text)],
-);
-pub(super) static LOG_RECORD: MessageSchema = item(singular(
-    shape(
-        "LogRecord",
-        &[
-            (log_record::TIME_UNIX_NANO, Time),
-            (log_record::SEVERITY_NUMBER, Varint),
-            (log_record::SEVERITY_TEXT, Text),
-            (log_record::BODY, M(&ANY_VALUE)),
-            (log_record::ATTRIBUTES, M(&KEY_VALUE)),
-            (log_record::DROPPED_ATTRIBUTES_COUNT, Varint),
-            (log_record::FLAGS, F32),
-            (log_record::TRACE_ID, Id(16)),
-            (log_record::SPAN_ID, Id(8)),
-            (log_record::OBSERVED_TIME_UNIX_NANO, Time),
-            (log_record::EVENT_NAME, Text),
-        ],
-    ),
-    log_record::BODY,
-));
-
-// opentelemetry.proto.trace.v1
-pub(super) static TRACES_REQUEST: MessageSchema =
-    shape("ExportTraceServiceRequest", &[(traces_data::RESOURCE_SPANS, M(&RESOURCE_SPANS))]);
-static RESOURCE_SPANS: MessageSchema = shape(
-    "ResourceSpans",
-    &[
-        (resource_spans::RESOURCE, M(&RESOURCE)),
-        (resource_spans::SCOPE_SPANS, M(&SCOPE_SPANS)),
-        (resource_spans::SCHEMA_URL, Text),
-    ],
-);
-static SCOPE_SPANS: MessageSchema = shape(
-    "ScopeSpans",
-    &[(scope_spans::SCOPE, M(&SCOPE)), (scope_spans::SPANS, M(&SPAN)), (scope_spans::SCHEMA_URL, Text)],
-);
-static SPAN: MessageSchema = required_ids(
-    item(shape(
-        "Span",
-        &[
-            (span::TRACE_ID, Id(16)),
-            (span::SPAN_ID, Id(8)),
-            (span::TRACE_STATE, Text),
-            (span::PARENT_SPAN_ID, Id(8)),
-            (span::NAME, Text),
-            (span::KIND, Varint),
-            (span::START_TIME_UNIX_NANO, F64),
-            (span::END_TIME_UNIX_NANO, F64),
-            (span::ATTRIBUTES, M(&KEY_VALUE)),
-            (span::DROPPED_ATTRIBUTES_COUNT, Varint),
-            (span::EVENTS, M(&EVENT)),
-            (span::DROPPED_EVENTS_COUNT, Varint),
-            (span::LINKS, M(&LINK)),
-            (span::DROPPED_LINKS_COUNT, Varint),
-            (span::STATUS, M(&STATUS)),
-            (span::FLAGS, F32),
-        ],
-    )),
-    1 << span::TRACE_ID | 1 << span::SPAN_ID,
-);
-static EVENT: MessageSchema = shape(
-    "Span.Event",
-    &[
-        (span_event::TIME_UNIX_NANO, F64),
-        (span_event::NAME, Text),
-        (span_event::ATTRIBUTES, M(&KEY_VALUE)),
-        (span_event::DROPPED_ATTRIBUTES_COUNT, Varint),
-    ],
-);
-static LINK: MessageSchema = shape(
-    "Span.Link",
-    &[
-        (span_link::TRACE_ID, Id(16)),
-        (span_link::SPAN_ID, Id(8)),
-        (span_link::TRACE_STATE, Text),
-        (span_link::ATTRIBUTES, M(&KEY_VALUE)),
-        (span_link::DROPPED_ATTRIBUTES_COUNT, Varint),
-        (span_link::FLAGS, F32),
-    ],
-);
-static STATUS: MessageSchema = shape("Status", &[(status::MESSAGE, Text), (status::CODE, Varint)]);
-
-// opentelemetry.proto.metrics.v1
-pub(super) static METRICS_REQUEST: MessageSchema =
-    shape("ExportMetricsServiceRequest", &[(metrics_data::RESOURCE_METRICS, M(&RESOURCE_METRICS))]);
-static RESOURCE_METRICS: MessageSchema = shape(
-    "ResourceMetrics",
-    &[
-        (resource_metrics::RESOURCE, M(&RESOURCE)),
-        (resource_metrics::SCOPE_METRICS, M(&SCOPE_METRICS)),
-        (resource_metrics::SCHEMA_URL, Text),
-    ],
-);
-static SCOPE_METRICS: MessageSchema = shape(
-    "ScopeMetrics",
-    &[(scope_metrics::SCOPE, M(&SCOPE)), (scope_metrics::METRICS, M(&METRIC)), (scope_metrics::SCHEMA_URL, Text)],
-);
-static METRIC: MessageSchema = oneof(shape(
-    "Metric",
-    &[
-        (metric::NAME, Text),
-        (metric::DESCRIPTION, Text),
-        (metric::UNIT, Text),
-        (metric::GAUGE, M(&GAUGE)),
-        (metric::SUM, M(&SUM)),
-        (metric::HISTOGRAM, M(&HISTOGRAM)),
-        (metric::EXPONENTIAL_HISTOGRAM, M(&EXPONENTIAL_HISTOGRAM)),
-        (metric::SUMMARY, M(&SUMMARY)),
-        (metric::METADATA, M(&KEY_VALUE)),
-    ],
-));
-static GAUGE: MessageSchema = shape("Gauge", &[(gauge::DATA_POINTS, M(&NUMBER_POINT))]);
-static SUM: MessageSchema = shape(
-    "Sum",
-    &[(sum::DATA_POINTS, M(&NUMBER_POINT)), (sum::AGGREGATION_TEMPORALITY, Varint), (sum::IS_MONOTONIC, Varint)],
-);
-static HISTOGRAM: MessageSchema =
-    shape("Histogram", &[(histogram::DATA_POINTS, M(&HISTOGRAM_POINT)), (histogram::AGGREGATION_TEMPORALITY, Varint)]);
-static EXPONENTIAL_HISTOGRAM: MessageSchema = shape(
-    "ExponentialHistogram",
-    &[
-        (exponential_histogram::DATA_POINTS, M(&EXPONENTIAL_POINT)),
-        (exponential_histogram::AGGREGATION_TEMPORALITY, Varint),
-    ],
-);
-static SUMMARY: MessageSchema = shape("Summary", &[(summary::DATA_POINTS, M(&SUMMARY_POINT))]);
-static NUMBER_POINT: MessageSchema = item(shape(
-    "NumberDataPoint",
-    &[
-        (number_data_point::START_TIME_UNIX_NANO, F64),
-        (number_data_point::TIME_UNIX_NANO, Time),
-        (number_data_point::AS_DOUBLE, F64),
-        (number_data_point::EXEMPLARS, M(&EXEMPLAR)),
-        (number_data_point::AS_INT, F64),
-        (number_data_point::ATTRIBUTES, M(&KEY_VALUE)),
-        (number_data_point::FLAGS, Varint),
-    ],
-));
-static HISTOGRAM_POINT: MessageSchema = item(shape(
-    "HistogramDataPoint",
-    &[
-        (histogram_data_point::START_TIME_UNIX_NANO, F64),
-        (histogram_data_point::TIME_UNIX_NANO, Time),
-        (histogram_data_point::COUNT, F64),
-        (histogram_data_point::SUM, F64),
-        (histogram_data_point::BUCKET_COUNTS, F64s),
-        (histogram_data_point::EXPLICIT_BOUNDS, F64s),
-        (histogram_data_point::EXEMPLARS, M(&EXEMPLAR)),
-        (histogram_data_point::ATTRIBUTES, M(&KEY_VALUE)),
-        (histogram_data_point::FLAGS, Varint),
-        (histogram_data_point::MIN, F64),
-        (histogram_data_point::MAX, F64),
-    ],
-));
-static EXPONENTIAL_POINT: MessageSchema = item(shape(
-    "ExponentialHistogramDataPoint",
-    &[
-        (exponential_histogram_data_point::ATTRIBUTES, M(&KEY_VALUE)),
-        (exponential_histogram_data_point::START_TIME_UNIX_NANO, F64),
-        (exponential_histogram_data_point::TIME_UNIX_NANO, Time),
-        (exponential_histogram_data_point::COUNT, F64),
-        (exponential_histogram_data_point::SUM, F64),
-        (exponential_histogram_data_point::SCALE, Varint),
-        (exponential_histogram_data_point::ZERO_COUNT, F64),
-        (exponential_histogram_data_point::POSITIVE, M(&BUCKETS)),
-        (exponential_histogram_data_point::NEGATIVE, M(&BUCKETS)),
-        (exponential_histogram_data_point::FLAGS, Varint),
-        (exponential_histogram_data_point::EXEMPLARS, M(&EXEMPLAR)),
-        (exponential_histogram_data_point::MIN, F64),
-        (exponential_histogram_data_point::MAX, F64),
-        (exponential_histogram_data_point::ZERO_THRESHOLD, F64),
-    ],
-));
-static BUCKETS: MessageSchema = shape("Buckets", &[(buckets::OFFSET, Varint), (buckets::BUCKET_COUNTS, Varints)]);
-static SUMMARY_POINT: MessageSchema = item(shape(
-    "SummaryDataPoint",
-    &[
-        (summary_data_point::START_TIME_UNIX_NANO, F64),
-        (summary_data_point::TIME_UNIX_NANO, Time),
-        (summary_data_point::COUNT, F64),
-        (summary_data_point::SUM, F64),
-        (summary_data_point::QUANTILE_VALUES, M(&QUANTILE)),
-        (summary_data_point::ATTRIBUTES, M(&KEY_VALUE)),
-        (summary_data_point::FLAGS, Varint),
-    ],
-));
-static QUANTILE: MessageSchema =
-    shape("ValueAtQuantile", &[(value_at_quantile::QUANTILE, F64), (value_at_quantile::VALUE, F64)]);
-static EXEMPLAR: MessageSchema = shape(
-    "Exemplar",
-    &[
-        (exemplar::TIME_UNIX_NANO, F64),
-        (exemplar::AS_DOUBLE, F64),
-        (exemplar::SPAN_ID, Id(8)),
-        (exemplar::TRACE_ID, Id(16)),
-        (exemplar::AS_INT, F64),
-        (exemplar::FILTERED_ATTRIBUTES, M(&KEY_VALUE)),
-    ],
-);
+messages! {
+    ANY_VALUE = message("AnyValue", &[
+        explicit("stringValue", any_value::STRING_VALUE, Type::Text),
+        explicit("boolValue", any_value::BOOL_VALUE, Type::Bool),
+        explicit("intValue", any_value::INT_VALUE, Type::Int64),
+        explicit("doubleValue", any_value::DOUBLE_VALUE, Type::Double),
+        explicit("arrayValue", any_value::ARRAY_VALUE, Type::Message(&ARRAY_VALUE)),
+        explicit("kvlistValue", any_value::KVLIST_VALUE, Type::Message(&KEY_VALUE_LIST)),
+        explicit("bytesValue", any_value::BYTES_VALUE, Type::Base64),
+        explicit("stringValueStrindex", any_value::STRING_VALUE_STRINDEX, Type::Int32),
+    ]).choice();
+    ARRAY_VALUE = message("ArrayValue", &[many("values", array_value::VALUES, Type::Message(&ANY_VALUE))]);
+    KEY_VALUE_LIST = message("KeyValueList", &[many("values", key_value_list::VALUES, Type::Message(&KEY_VALUE))]);
+    KEY_VALUE = message("KeyValue", &[
+        one("key", key_value::KEY, Type::Text),
+        one("value", key_value::VALUE, Type::Message(&ANY_VALUE)),
+        one("keyStrindex", key_value::KEY_STRINDEX, Type::Int32),
+    ]);
+    SCOPE = message("InstrumentationScope", &[
+        one("name", instrumentation_scope::NAME, Type::Text),
+        one("version", instrumentation_scope::VERSION, Type::Text),
+        many("attributes", instrumentation_scope::ATTRIBUTES, Type::Message(&KEY_VALUE)),
+        one("droppedAttributesCount", instrumentation_scope::DROPPED_ATTRIBUTES_COUNT, Type::Uint32),
+    ]);
+    ENTITY_REF = message("EntityRef", &[
+        one("schemaUrl", entity_ref::SCHEMA_URL, Type::Text),
+        one("type", entity_ref::TYPE, Type::Text),
+        many("idKeys", entity_ref::ID_KEYS, Type::Text),
+        many("descriptionKeys", entity_ref::DESCRIPTION_KEYS, Type::Text),
+    ]);
+    RESOURCE = message("Resource", &[
+        many("attributes", resource::ATTRIBUTES, Type::Message(&KEY_VALUE)),
+        one("droppedAttributesCount", resource::DROPPED_ATTRIBUTES_COUNT, Type::Uint32),
+        many("entityRefs", resource::ENTITY_REFS, Type::Message(&ENTITY_REF)),
+    ]);
+    LOGS_REQUEST = message("ExportLogsServiceRequest", &[
+        many("resourceLogs", logs_data::RESOURCE_LOGS, Type::Message(&RESOURCE_LOGS)),
+    ]);
+    RESOURCE_LOGS = message("ResourceLogs", &[
+        one("resource", resource_logs::RESOURCE, Type::Message(&RESOURCE)),
+        many("scopeLogs", resource_logs::SCOPE_LOGS, Type::Message(&SCOPE_LOGS)),
+        one("schemaUrl", resource_logs::SCHEMA_URL, Type::Text),
+    ]);
+    SCOPE_LOGS = message("ScopeLogs", &[
+        one("scope", scope_logs::SCOPE, Type::Message(&SCOPE)),
+        many("logRecords", scope_logs::LOG_RECORDS, Type::Message(&LOG_RECORD)),
+        one("schemaUrl", scope_logs::SCHEMA_URL, Type::Text),
+    ]);
+    LOG_RECORD = message("LogRecord", &[
+        one("timeUnixNano", log_record::TIME_UNIX_NANO, Type::LogTime),
+        one("observedTimeUnixNano", log_record::OBSERVED_TIME_UNIX_NANO, Type::LogTime),
+        one("severityNumber", log_record::SEVERITY_NUMBER, SEVERITY),
+        one("severityText", log_record::SEVERITY_TEXT, Type::Text),
+        one("body", log_record::BODY, Type::Message(&ANY_VALUE)),
+        many("attributes", log_record::ATTRIBUTES, Type::Message(&KEY_VALUE)),
+        one("droppedAttributesCount", log_record::DROPPED_ATTRIBUTES_COUNT, Type::Uint32),
+        one("flags", log_record::FLAGS, Type::Fixed32),
+        one("traceId", log_record::TRACE_ID, TRACE_ID),
+        one("spanId", log_record::SPAN_ID, SPAN_ID),
+        one("eventName", log_record::EVENT_NAME, Type::Text),
+    ]).item();
+    TRACES_REQUEST = message("ExportTraceServiceRequest", &[
+        many("resourceSpans", traces_data::RESOURCE_SPANS, Type::Message(&RESOURCE_SPANS)),
+    ]);
+    RESOURCE_SPANS = message("ResourceSpans", &[
+        one("resource", resource_spans::RESOURCE, Type::Message(&RESOURCE)),
+        many("scopeSpans", resource_spans::SCOPE_SPANS, Type::Message(&SCOPE_SPANS)),
+        one("schemaUrl", resource_spans::SCHEMA_URL, Type::Text),
+    ]);
+    SCOPE_SPANS = message("ScopeSpans", &[
+        one("scope", scope_spans::SCOPE, Type::Message(&SCOPE)),
+        many("spans", scope_spans::SPANS, Type::Message(&SPAN)),
+        one("schemaUrl", scope_spans::SCHEMA_URL, Type::Text),
+    ]);
+    SPAN = message("Span", &[
+        one("traceId", span::TRACE_ID, TRACE_ID),
+        one("spanId", span::SPAN_ID, SPAN_ID),
+        one("traceState", span::TRACE_STATE, Type::Text),
+        one("parentSpanId", span::PARENT_SPAN_ID, SPAN_ID),
+        one("flags", span::FLAGS, Type::Fixed32),
+        one("name", span::NAME, Type::Text),
+        one("kind", span::KIND, SPAN_KIND),
+        one("startTimeUnixNano", span::START_TIME_UNIX_NANO, Type::Fixed64),
+        one("endTimeUnixNano", span::END_TIME_UNIX_NANO, Type::Fixed64),
+        many("attributes", span::ATTRIBUTES, Type::Message(&KEY_VALUE)),
+        one("droppedAttributesCount", span::DROPPED_ATTRIBUTES_COUNT, Type::Uint32),
+        many("events", span::EVENTS, Type::Message(&EVENT)),
+        one("droppedEventsCount", span::DROPPED_EVENTS_COUNT, Type::Uint32),
+        many("links", span::LINKS, Type::Message(&LINK)),
+        one("droppedLinksCount", span::DROPPED_LINKS_COUNT, Type::Uint32),
+        one("status", span::STATUS, Type::Message(&STATUS)),
+    ]).item().required_ids(1 << span::TRACE_ID | 1 << span::SPAN_ID);
+    EVENT = message("Span.Event", &[
+        one("timeUnixNano", span_event::TIME_UNIX_NANO, Type::Fixed64),
+        one("name", span_event::NAME, Type::Text),
+        many("attributes", span_event::ATTRIBUTES, Type::Message(&KEY_VALUE)),
+        one("droppedAttributesCount", span_event::DROPPED_ATTRIBUTES_COUNT, Type::Uint32),
+    ]);
+    LINK = message("Span.Link", &[
+        one("traceId", span_link::TRACE_ID, TRACE_ID),
+        one("spanId", span_link::SPAN_ID, SPAN_ID),
+        one("traceState", span_link::TRACE_STATE, Type::Text),
+        many("attributes", span_link::ATTRIBUTES, Type::Message(&KEY_VALUE)),
+        one("droppedAttributesCount", span_link::DROPPED_ATTRIBUTES_COUNT, Type::Uint32),
+        one("flags", span_link::FLAGS, Type::Fixed32),
+    ]);
+    STATUS = message("Status", &[one("message", status::MESSAGE, Type::Text), one("code", status::CODE, STATUS_CODE)]);
+    METRICS_REQUEST = message("ExportMetricsServiceRequest", &[
+        many("resourceMetrics", metrics_data::RESOURCE_METRICS, Type::Message(&RESOURCE_METRICS)),
+    ]);
+    RESOURCE_METRICS = message("ResourceMetrics", &[
+        one("resource", resource_metrics::RESOURCE, Type::Message(&RESOURCE)),
+        many("scopeMetrics", resource_metrics::SCOPE_METRICS, Type::Message(&SCOPE_METRICS)),
+        one("schemaUrl", resource_metrics::SCHEMA_URL, Type::Text),
+    ]);
+    SCOPE_METRICS = message("ScopeMetrics", &[
+        one("scope", scope_metrics::SCOPE, Type::Message(&SCOPE)),
+        many("metrics", scope_metrics::METRICS, Type::Message(&METRIC)),
+        one("schemaUrl", scope_metrics::SCHEMA_URL, Type::Text),
+    ]);
+    METRIC = message("Metric", &[
+        one("name", metric::NAME, Type::Text),
+        one("description", metric::DESCRIPTION, Type::Text),
+        one("unit", metric::UNIT, Type::Text),
+        explicit("gauge", metric::GAUGE, Type::Message(&GAUGE)),
+        explicit("sum", metric::SUM, Type::Message(&SUM)),
+        explicit("histogram", metric::HISTOGRAM, Type::Message(&HISTOGRAM)),
+        explicit("exponentialHistogram", metric::EXPONENTIAL_HISTOGRAM, Type::Message(&EXPONENTIAL_HISTOGRAM)),
+        explicit("summary", metric::SUMMARY, Type::Message(&SUMMARY)),
+        many("metadata", metric::METADATA, Type::Message(&KEY_VALUE)),
+    ]).oneof();
+    GAUGE = message("Gauge", &[many("dataPoints", gauge::DATA_POINTS, Type::Message(&NUMBER_DATA_POINT))]);
+    SUM = message("Sum", &[
+        many("dataPoints", sum::DATA_POINTS, Type::Message(&NUMBER_DATA_POINT)),
+        one("aggregationTemporality", sum::AGGREGATION_TEMPORALITY, TEMPORALITY),
+        one("isMonotonic", sum::IS_MONOTONIC, Type::Bool),
+    ]);
+    HISTOGRAM = message("Histogram", &[
+        many("dataPoints", histogram::DATA_POINTS, Type::Message(&HISTOGRAM_DATA_POINT)),
+        one("aggregationTemporality", histogram::AGGREGATION_TEMPORALITY, TEMPORALITY),
+    ]);
+    EXPONENTIAL_HISTOGRAM = message("ExponentialHistogram", &[
+        many("dataPoints", exponential_histogram::DATA_POINTS, Type::Message(&EXPONENTIAL_HISTOGRAM_DATA_POINT)),
+        one("aggregationTemporality", exponential_histogram::AGGREGATION_TEMPORALITY, TEMPORALITY),
+    ]);
+    SUMMARY = message("Summary", &[many("dataPoints", summary::DATA_POINTS, Type::Message(&SUMMARY_DATA_POINT))]);
+    NUMBER_DATA_POINT = message("NumberDataPoint", &[
+        many("attributes", number_data_point::ATTRIBUTES, Type::Message(&KEY_VALUE)),
+        one("startTimeUnixNano", number_data_point::START_TIME_UNIX_NANO, Type::Fixed64),
+        one("timeUnixNano", number_data_point::TIME_UNIX_NANO, Type::PointTime),
+        explicit("asDouble", number_data_point::AS_DOUBLE, Type::Double),
+        explicit("asInt", number_data_point::AS_INT, Type::Sfixed64),
+        many("exemplars", number_data_point::EXEMPLARS, Type::Message(&EXEMPLAR)),
+        one("flags", number_data_point::FLAGS, Type::Uint32),
+    ]).item();
+    HISTOGRAM_DATA_POINT = message("HistogramDataPoint", &[
+        many("attributes", histogram_data_point::ATTRIBUTES, Type::Message(&KEY_VALUE)),
+        one("startTimeUnixNano", histogram_data_point::START_TIME_UNIX_NANO, Type::Fixed64),
+        one("timeUnixNano", histogram_data_point::TIME_UNIX_NANO, Type::PointTime),
+        one("count", histogram_data_point::COUNT, Type::Fixed64),
+        explicit("sum", histogram_data_point::SUM, Type::Double),
+        many("bucketCounts", histogram_data_point::BUCKET_COUNTS, Type::Fixed64),
+        many("explicitBounds", histogram_data_point::EXPLICIT_BOUNDS, Type::Double),
+        many("exemplars", histogram_data_point::EXEMPLARS, Type::Message(&EXEMPLAR)),
+        one("flags", histogram_data_point::FLAGS, Type::Uint32),
+        explicit("min", histogram_data_point::MIN, Type::Double),
+        explicit("max", histogram_data_point::MAX, Type::Double),
+    ]).item();
+    EXPONENTIAL_HISTOGRAM_DATA_POINT = message("ExponentialHistogramDataPoint", &[
+        many("attributes", exponential_histogram_data_point::ATTRIBUTES, Type::Message(&KEY_VALUE)),
+        one("startTimeUnixNano", exponential_histogram_data_point::START_TIME_UNIX_NANO, Type::Fixed64),
+        one("timeUnixNano", exponential_histogram_data_point::TIME_UNIX_NANO, Type::PointTime),
+        one("count", exponential_histogram_data_point::COUNT, Type::Fixed64),
+        explicit("sum", exponential_histogram_data_point::SUM, Type::Double),
+        one("scale", exponential_histogram_data_point::SCALE, Type::Sint32),
+        one("zeroCount", exponential_histogram_data_point::ZERO_COUNT, Type::Fixed64),
+        one("positive", exponential_histogram_data_point::POSITIVE, Type::Message(&BUCKETS)),
+        one("negative", exponential_histogram_data_point::NEGATIVE, Type::Message(&BUCKETS)),
+        one("flags", exponential_histogram_data_point::FLAGS, Type::Uint32),
+        many("exemplars", exponential_histogram_data_point::EXEMPLARS, Type::Message(&EXEMPLAR)),
+        explicit("min", exponential_histogram_data_point::MIN, Type::Double),
+        explicit("max", exponential_histogram_data_point::MAX, Type::Double),
+        one("zeroThreshold", exponential_histogram_data_point::ZERO_THRESHOLD, Type::Double),
+    ]).item();
+    BUCKETS = message("Buckets", &[
+        one("offset", buckets::OFFSET, Type::Sint32),
+        many("bucketCounts", buckets::BUCKET_COUNTS, Type::Uint64),
+    ]);
+    SUMMARY_DATA_POINT = message("SummaryDataPoint", &[
+        many("attributes", summary_data_point::ATTRIBUTES, Type::Message(&KEY_VALUE)),
+        one("startTimeUnixNano", summary_data_point::START_TIME_UNIX_NANO, Type::Fixed64),
+        one("timeUnixNano", summary_data_point::TIME_UNIX_NANO, Type::PointTime),
+        one("count", summary_data_point::COUNT, Type::Fixed64),
+        one("sum", summary_data_point::SUM, Type::Double),
+        many("quantileValues", summary_data_point::QUANTILE_VALUES, Type::Message(&VALUE_AT_QUANTILE)),
+        one("flags", summary_data_point::FLAGS, Type::Uint32),
+    ]).item();
+    VALUE_AT_QUANTILE = message("ValueAtQuantile", &[
+        one("quantile", value_at_quantile::QUANTILE, Type::Double),
+        one("value", value_at_quantile::VALUE, Type::Double),
+    ]);
+    EXEMPLAR = message("Exemplar", &[
+        many("filteredAttributes", exemplar::FILTERED_ATTRIBUTES, Type::Message(&KEY_VALUE)),
+        one("timeUnixNano", exemplar::TIME_UNIX_NANO, Type::Fixed64),
+        explicit("asDouble", exemplar::AS_DOUBLE, Type::Double),
+        explicit("asInt", exemplar::AS_INT, Type::Sfixed64),
+        one("spanId", exemplar::SPAN_ID, SPAN_ID),
+        one("traceId", exemplar::TRACE_ID, TRACE_ID),
+    ]);
+}

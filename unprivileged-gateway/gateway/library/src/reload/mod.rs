@@ -14,7 +14,7 @@ use admin::reloads::{ReloadError, ReloadHandle, ReloadRequests, ReloadResult};
 pub use parts::{Parts, Plan, PlanError, SharedServices};
 use std::time::Duration;
 
-use crate::systemd::Systemd;
+use crate::systemd;
 use admin::Admin;
 use arc_swap::ArcSwap;
 use config::{Config, Loaded, Request, SystemEnvironment};
@@ -91,7 +91,6 @@ pub struct Reloader {
     pub parts: Parts,
     pub admin: Admin,
     pub telemetry: Telemetry,
-    pub systemd: Systemd,
     pub reloads: ReloadHandle,
     /// The fingerprint of the active files, and the time at which a reload has applied them.
     pub applied: (String, Option<jiff::Timestamp>),
@@ -105,7 +104,7 @@ impl Reloader {
         versions.extend(files::versions(&Request::default(), &self.parts.secrets()));
         let mut poller = FilePoller::new(versions, self.parts.schedule());
         while let Some(trigger) = self.next_trigger(&mut poller, &mut api_reloads, &mut hang_up, &stopped).await {
-            self.systemd.reloading();
+            systemd::reloading();
             poller.watch.mark_as_read(self.file_versions());
             let Some(loaded) = stopped.run_until_cancelled(load(self.request.clone())).await else { break };
             let result = match loaded {
@@ -154,7 +153,7 @@ impl Reloader {
             Ok(_) => "serving",
             Err(_) => "serving; reload failed, keeping the previous configuration",
         };
-        self.systemd.ready(state);
+        systemd::ready(state);
         if let Trigger::Request(reply) = trigger {
             // The client may have disconnected.
             let _ = reply.send(result);

@@ -49,7 +49,7 @@ fn token(text: &str) -> Result<(Token<'_>, usize), Problem> {
         [b'"', ..] => string(text),
         [b'0', b'x', ..] => {
             let digits = &text.as_bytes()[2..2 + len_while(&text[2..], u8::is_ascii_hexdigit)];
-            let bytes = model::hex::decode(digits).filter(|bytes| !bytes.is_empty());
+            let bytes = model::hex::decode(digits).ok().filter(|bytes| !bytes.is_empty());
             let bytes = bytes.ok_or_else(|| {
                 Problem::new(0, "the bytes are incomplete", "write two hexadecimal digits for each byte")
             })?;

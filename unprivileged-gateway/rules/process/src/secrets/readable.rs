@@ -127,13 +127,16 @@ fn escape(text: &[u8]) -> (Decoded, usize) {
 
 fn percent_escape(text: &[u8]) -> Option<(Decoded, usize)> {
     let digits = text.strip_prefix(b"%")?.get(..2)?;
-    Some((Decoded::Byte(hex::number(digits)? as u8), 3))
+    Some((Decoded::Byte(u8::from_be_bytes(hex::decode_to_array(digits).ok()?)), 3))
 }
 
 fn after_backslashes(text: &[u8]) -> Option<(Decoded, usize)> {
     Some(match *text.first()? {
-        b'x' => (Decoded::Byte(hex::number(text.get(1..3)?)? as u8), 3),
-        b'u' => (Decoded::Character(char::from_u32(hex::number(text.get(1..5)?)?)?), 5),
+        b'x' => (Decoded::Byte(u8::from_be_bytes(hex::decode_to_array(text.get(1..3)?).ok()?)), 3),
+        b'u' => (
+            Decoded::Character(char::from_u32(u16::from_be_bytes(hex::decode_to_array(text.get(1..5)?).ok()?).into())?),
+            5,
+        ),
         b'n' => (Decoded::Byte(b'\n'), 1),
         b'r' => (Decoded::Byte(b'\r'), 1),
         b't' => (Decoded::Byte(b'\t'), 1),

@@ -228,11 +228,8 @@ impl Dialer<'_> {
                 report(Progress::Began(Step::Tunnel, peer));
                 let failed =
                     |error| format!("cannot open a tunnel to {}: {}", self.origin.address, describe_io_error(&error));
-                proxy
-                    .tunnel(&mut *connection.stream, self.origin)
-                    .await
-                    .map_err(failed)
-                    .map_err(because(Cause::Proxy))?;
+                let opened = proxy.tunnel(connection.stream, self.origin).await;
+                connection.stream = opened.map_err(failed).map_err(because(Cause::Proxy))?;
             }
         }
         let Some(tls) = self.tls else { return Ok(connection) };

@@ -2,7 +2,6 @@
 
 use super::{LookupError, QUEUE_MAX};
 use config::IpFamily;
-use std::net::IpAddr;
 
 /// A name cannot be resolved.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -24,10 +23,8 @@ pub enum ResolveError {
 pub enum SrvError {
     #[error("cannot use /etc/resolv.conf: {why}")]
     ResolvConf { why: String },
-    #[error("{why}")]
-    InvalidName { why: String },
-    #[error("the name server {server} failed: {why}")]
-    ServerFailed { server: IpAddr, why: String },
+    #[error("{why}; check the name and the name servers")]
+    Failed { why: String },
     #[error("DNS has no SRV record for it; check the name")]
     NoRecord,
 }

@@ -7,7 +7,6 @@
 
 mod error;
 mod srv;
-mod srv_query;
 #[cfg(test)]
 mod srv_tests;
 mod system;

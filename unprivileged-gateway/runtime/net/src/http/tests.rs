@@ -260,7 +260,7 @@ async fn an_http_or_https_proxy_gets_decoded_credentials_and_is_named_in_errors(
         };
         assert_eq!(post("p%40ss").await, "\u{1}", "{scheme} through {proxy_scheme}");
         let head = heads.lock().unwrap().clone();
-        assert!(head.starts_with(start) && head.contains("X-Team: blue") == start.starts_with("CONNECT"), "{head}");
+        assert!(head.starts_with(start) && head.contains("x-team: blue") == start.starts_with("CONNECT"), "{head}");
         let file = tempfile::NamedTempFile::new().unwrap();
         let url = format!("{proxy_scheme}://u@proxy.example:{port}");
         let mut settings = through(url, Some(&own));
@@ -269,7 +269,10 @@ async fn an_http_or_https_proxy_gets_decoded_credentials_and_is_named_in_errors(
         assert_eq!(Client::new(&[1], protocol, settings).post(scheme, 9).await.unwrap().body, [1]);
         let text = post("hunter2").await;
         assert!(text.starts_with(&format!("through the proxy {proxy_scheme}://proxy.example:{port}: ")), "{text}");
-        assert!(text.contains("(secret)") && !text.contains("hunter2"), "{text}");
+        assert!(
+            text.contains("authorization required") == start.starts_with("CONNECT") && !text.contains("hunter2"),
+            "{text}"
+        );
     }
 }
 
@@ -278,7 +281,7 @@ async fn a_socks_proxy_gets_the_credentials_and_the_name() {
     let port = server(1, 0, Alpn::Http1, None).await.port;
     let serve = move |mut stream: Box<dyn ByteStream>| async move {
         let dialogue: [(&[u8], &[u8]); 3] = [
-            (b"\x05\x02\x00\x02", b"\x05\x02"),
+            (b"\x05\x01\x02", b"\x05\x02"),
             (b"\x01\x01u\x04p@ss", b"\x01\x00"),
             (b"\x05\x01\x00\x03\x0fbackend.example\x00\x09", b"\x05\x00\x00\x01\0\0\0\0\0\0"),
         ];
@@ -294,5 +297,5 @@ async fn a_socks_proxy_gets_the_credentials_and_the_name() {
         |password| Client::new(&[], Alpn::Http1, through(format!("socks5://u:{password}@{}", at(1, proxy)), None));
     assert_eq!(client("p%40ss").reached(9, 1).await, [1]);
     let failure = client("nope").post("http", 9).await.err().expect("a wrong password should fail");
-    assert!(failure.stage == Stage::NotSent && failure.text.contains("rejected the credentials"), "{failure:?}");
+    assert!(failure.stage == Stage::NotSent && failure.text.contains("credentials not accepted"), "{failure:?}");
 }

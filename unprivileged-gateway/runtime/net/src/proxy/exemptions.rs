@@ -1,4 +1,6 @@
 //! Decides whether a host is reached directly although there is a proxy.
+//!
+//! The `Matcher` of `hyper-util` cannot do this, because it ignores the entries `HOST:PORT` that the manual allows.
 
 use ipnet::IpNet;
 use std::net::IpAddr;

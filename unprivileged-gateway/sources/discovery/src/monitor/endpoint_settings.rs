@@ -134,17 +134,8 @@ fn protocol(name: &str, key: &str) -> Result<Protocol, String> {
 
 /// Parses a size such as `50MB` or `1.5GiB`. As in Prometheus, all units are powers of 1024.
 fn size(text: &str) -> Result<u64, String> {
-    let units = ["B", "KB", "MB", "GB", "TB", "PB"];
-    let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let power = units.iter().position(|known| *known == unit.replace('i', ""));
-    let bytes = number.parse::<f64>().ok().zip(power).map(|(number, power)| number * 1024_f64.powi(power as i32));
-    match bytes {
-        _ if text == "0" => Ok(0),
-        // A cast from float to integer saturates.
-        Some(bytes) => Ok(bytes as u64),
-        None => Err(format!("`bodySizeLimit: {text}` is not a valid size; write a number and a unit, such as 50MB")),
-    }
+    model::foreign_quantity::binary_size(text)
+        .ok_or_else(|| format!("`bodySizeLimit: {text}` is not a valid size; write a number and a unit, such as 50MB"))
 }
 
 /// Reads the credentials of an endpoint in `namespace`. A secret that is missing fails the endpoint.

@@ -176,7 +176,7 @@ impl ProbeState {
         let state = self.0.state.lock();
         let hello =
             state.hello.clone().map(|Hello { version, start, boot, host, kernel, cpus, hz, features, .. }| {
-                let start = hex::encode(&start);
+                let start = hex::encode(start);
                 ProbeHello { host, kernel, cpus, hz, start, boot, version, features }
             });
         ProbeResponse {

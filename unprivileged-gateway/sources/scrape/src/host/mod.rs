@@ -4,7 +4,6 @@
 //! only that collector. Names, labels and exclusions are those of Debian's node-exporter 1.5, and a test compares the
 //! two on the same machine. Other hardware metrics (RAID, link speed) are left to node-exporter.
 
-mod dbus;
 mod devices;
 pub(crate) mod files;
 mod hwmon;

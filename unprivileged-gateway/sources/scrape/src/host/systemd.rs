@@ -3,14 +3,20 @@
 //! On NixOS it also tells whether the running system is the one that was booted.
 
 use super::SampleWriter;
-use super::dbus::{Bus, Call, Value};
 use super::files::{HostReadError, Root, unreadable};
+use futures_util::future::join_all;
 use metrics::series::Type::{self, Counter, Gauge};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::net::UnixStream;
+use zbus::{Connection, OwnedObjectPath, OwnedVariant, Variant, connection};
 
 const SOCKET: &str = "run/dbus/system_bus_socket";
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// The number of calls that are sent at once. By default, the bus lets a client wait for 128 replies.
+const CALLS_AT_ONCE: usize = 64;
 const SYSTEMD: &str = "org.freedesktop.systemd1";
 const MANAGER_PATH: &str = "/org/freedesktop/systemd1";
 const MANAGER: &str = "org.freedesktop.systemd1.Manager";
@@ -69,9 +75,9 @@ struct Snapshot {
     units_by_state: BTreeMap<String, u32>,
     units: Vec<Unit>,
     /// The types of services, by their names.
-    service_types: BTreeMap<String, Value>,
+    service_types: BTreeMap<String, OwnedVariant>,
     /// The values of each of [`FIGURES`], by the names of units.
-    figures: Vec<BTreeMap<String, Value>>,
+    figures: Vec<BTreeMap<String, OwnedVariant>>,
 }
 
 pub(super) fn collect(root: &Root, out: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
@@ -87,69 +93,71 @@ pub(super) fn collect(root: &Root, out: &mut SampleWriter<'_>) -> Result<(), Hos
     Ok(())
 }
 
+/// The connection has a runtime of its own, so that none of its tasks outlasts the scrape.
 fn read(socket: &Path) -> io::Result<Snapshot> {
-    let mut bus = Bus::connect(socket)?;
-    let mut of_manager = |property| match bus.call(get(MANAGER_PATH, MANAGER, property))?.variant()? {
-        Value::Text(text) => Ok(text),
-        Value::Number(_) => Err(io::Error::other(format!("systemd's {property} is not text"))),
-    };
-    let version = of_manager("Version")?;
-    let is_running = of_manager("SystemState")? == "running";
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(async {
+        let timed_out = io::Error::new(io::ErrorKind::TimedOut, format!("no reply within {} s", TIMEOUT.as_secs()));
+        let stream = UnixStream::connect(socket).await?.into_std()?;
+        let replied = tokio::time::timeout(TIMEOUT, snapshot(connection::Builder::unix_stream(stream))).await;
+        replied.map_err(|_| timed_out)?.map_err(io::Error::other)
+    })
+}
 
-    let mut units = list_units(&mut bus)?;
+async fn snapshot(builder: connection::Builder<'_>) -> zbus::Result<Snapshot> {
+    let bus = builder.build().await?;
+    let version = String::try_from(get(&bus, MANAGER_PATH, MANAGER, "Version").await?)?;
+    let is_running = String::try_from(get(&bus, MANAGER_PATH, MANAGER, "SystemState").await?)? == "running";
+
+    let mut units = list_units(&bus).await?;
     let mut units_by_state = BTreeMap::from(STATES.map(|state| (state.to_owned(), 0)));
     for unit in &units {
         *units_by_state.entry(unit.state.clone()).or_default() += 1;
     }
     units.retain(|unit| unit.is_loaded && !EXCLUDED_TYPES.contains(&unit.unit_type()));
 
-    let service_types = properties(&mut bus, &units, "service", SERVICE, "Type")?;
+    let service_types = properties(&bus, &units, "service", SERVICE, "Type").await?;
     let mut figures = Vec::new();
     for Figure { unit_type, interface, property, .. } in FIGURES {
-        figures.push(properties(&mut bus, &units, unit_type, interface, property)?);
+        figures.push(properties(&bus, &units, unit_type, interface, property).await?);
     }
     Ok(Snapshot { version, is_running, units_by_state, units, service_types, figures })
 }
 
-fn get<'a>(path: &'a str, interface: &'a str, property: &'a str) -> Call<'a> {
-    let arguments = vec![interface, property];
-    Call { destination: SYSTEMD, path, interface: "org.freedesktop.DBus.Properties", member: "Get", arguments }
+async fn get(bus: &Connection, path: &str, interface: &str, property: &str) -> zbus::Result<OwnedVariant> {
+    let properties = Some("org.freedesktop.DBus.Properties");
+    bus.call_method(Some(SYSTEMD), path, properties, "Get", &(interface, property)).await?.body().deserialize()
 }
 
-fn list_units(bus: &mut Bus) -> io::Result<Vec<Unit>> {
-    let arguments = Vec::new();
-    let mut body = bus.call(Call {
-        destination: SYSTEMD,
-        path: MANAGER_PATH,
-        interface: MANAGER,
-        member: "ListUnits",
-        arguments,
-    })?;
-    let end = body.array_of_structures()?;
+async fn list_units(bus: &Connection) -> zbus::Result<Vec<Unit>> {
+    type Row = (String, String, String, String, String, String, OwnedObjectPath, u32, String, OwnedObjectPath);
+
+    let reply = bus.call_method(Some(SYSTEMD), MANAGER_PATH, Some(MANAGER), "ListUnits", &()).await?;
     let mut units = Vec::new();
-    while body.next_structure(end) {
-        let [name, _description, load_state, state, _sub_state, _followed, path] =
-            std::array::from_fn(|_| body.string());
-        let _job = (body.u32()?, body.string()?, body.string()?);
-        units.push(Unit { name: name?, is_loaded: load_state? == "loaded", state: state?, path: path? });
+    for (name, _description, load_state, state, _sub_state, _followed, path, ..) in
+        reply.body().deserialize::<Vec<Row>>()?
+    {
+        units.push(Unit { name, is_loaded: load_state == "loaded", state, path: path.to_string() });
     }
     Ok(units)
 }
 
 /// Returns a property of the units of one type, by their names. A unit that has vanished meanwhile has none.
-fn properties(
-    bus: &mut Bus,
+async fn properties(
+    bus: &Connection,
     units: &[Unit],
     unit_type: &str,
     interface: &str,
     property: &str,
-) -> io::Result<BTreeMap<String, Value>> {
+) -> zbus::Result<BTreeMap<String, OwnedVariant>> {
     let units: Vec<&Unit> = units.iter().filter(|unit| unit.unit_type() == unit_type).collect();
-    let calls: Vec<Call<'_>> = units.iter().map(|unit| get(&unit.path, interface, property)).collect();
     let mut values = BTreeMap::new();
-    for (unit, reply) in units.iter().zip(bus.call_all(&calls)?) {
-        if let Ok(mut body) = reply {
-            values.insert(unit.name.clone(), body.variant()?);
+    for units in units.chunks(CALLS_AT_ONCE) {
+        let replies = join_all(units.iter().map(|unit| get(bus, &unit.path, interface, property))).await;
+        for (unit, reply) in units.iter().zip(replies) {
+            if !matches!(reply, Err(zbus::Error::MethodError(..))) {
+                values.insert(unit.name.clone(), reply?);
+            }
         }
     }
     Ok(values)
@@ -169,10 +177,8 @@ fn write(snapshot: &Snapshot, out: &mut SampleWriter<'_>) {
 
     out.family("node_systemd_unit_state", Gauge, "Whether a unit is in this state.");
     for unit in units {
-        let service_type = match service_types.get(&unit.name) {
-            Some(Value::Text(text)) => text,
-            _ => "",
-        };
+        let service_type =
+            service_types.get(&unit.name).and_then(|text| <&str>::try_from(text).ok()).unwrap_or_default();
         for state in STATES {
             let labels = [("name", unit.name.as_str()), ("state", state), ("type", service_type)];
             out.row("node_systemd_unit_state", &labels, f64::from(u8::from(unit.state == state)));
@@ -182,9 +188,12 @@ fn write(snapshot: &Snapshot, out: &mut SampleWriter<'_>) {
     for (Figure { family: (name, kind, help), scale, .. }, values) in FIGURES.iter().zip(figures) {
         out.family(name, *kind, help);
         for (unit, value) in values {
-            if let Value::Number(number) = value {
-                out.row(name, &[("name", unit)], *number as f64 / scale);
-            }
+            let number = match **value {
+                Variant::U32(number) => number.into(),
+                Variant::U64(number) => number,
+                _ => continue,
+            };
+            out.row(name, &[("name", unit)], number as f64 / scale);
         }
     }
 }

@@ -6,8 +6,8 @@
 use super::{ATTRIBUTES, BUILD_ID, CPU_TIME, SAMPLE_COUNT, gzip, malformed, pprof_messages as pprof};
 use model::Malformed;
 use model::wire::{self, Fields, NESTING_MAX};
-use otlp_types::common::{AnyValue, KeyValue, any_value::Value};
-use otlp_types::profiles as otlp;
+use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value::Value};
+use opentelemetry_proto::tonic::profiles::v1development as otlp;
 use prost::Message;
 use std::collections::{BTreeMap, HashMap, HashSet};
 

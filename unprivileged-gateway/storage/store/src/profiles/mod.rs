@@ -51,7 +51,7 @@ pub fn inflate(gzip: &[u8]) -> Result<Vec<u8>, Malformed> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use otlp_types::profiles::{ProfilesData, Sample};
+    use opentelemetry_proto::tonic::profiles::v1development::{ProfilesData, Sample};
     use pprof::{Limits, Location, LocationKind, ProfileHeader, Stack, Tables};
     use prost::Message;
 

@@ -3,9 +3,10 @@
 use super::from_otlp::memory_to_decode;
 use super::{ATTRIBUTES, BUILD_ID, CPU_TIME, SAMPLE_COUNT, inflate, malformed, pprof_messages as pprof};
 use model::Malformed;
-use otlp_types::common::any_value::Value;
-use otlp_types::common::{AnyValue, KeyValue, Resource};
-use otlp_types::profiles as otlp;
+use opentelemetry_proto::tonic::common::v1::any_value::Value;
+use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
+use opentelemetry_proto::tonic::profiles::v1development as otlp;
+use opentelemetry_proto::tonic::resource::v1::Resource;
 use prost::Message;
 use std::collections::HashMap;
 

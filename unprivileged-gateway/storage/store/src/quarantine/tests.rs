@@ -5,7 +5,7 @@ use crate::Storage;
 use config::{FakeEnvironment, Request, load};
 use frames::quarantine::frames;
 use model::drop_rule::DropRule;
-use otlp_types::logs::{LogsData, ResourceLogs, ScopeLogs};
+use opentelemetry_proto::tonic::logs::v1::{LogsData, ResourceLogs, ScopeLogs};
 use prost::Message;
 use render::log_json;
 

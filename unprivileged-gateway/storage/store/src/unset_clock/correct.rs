@@ -5,7 +5,7 @@ use logs::record::stored;
 use model::envelope::{ClockMark, FrameKind, IntakeMetadata};
 use model::proto::remote_write::{histogram, sample, time_series, write_request};
 use model::wire::{self, Fields, Value};
-use otlp_types::logs::LogsData;
+use opentelemetry_proto::tonic::logs::v1::LogsData;
 use prost::Message;
 use telemetry::steady_clock::STEP_NS_MIN;
 use wal::Frame;

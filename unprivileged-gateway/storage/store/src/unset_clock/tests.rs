@@ -4,7 +4,7 @@ use super::*;
 use crate::frame_codec;
 use logs::record::{Record, stored};
 use metrics::series::{Part, SeriesWriter, parts};
-use otlp_types::logs::{LogRecord, LogsData, ResourceLogs, ScopeLogs};
+use opentelemetry_proto::tonic::logs::v1::{LogRecord, LogsData, ResourceLogs, ScopeLogs};
 use prost::Message;
 use std::time::Instant;
 use telemetry::clock::simulate;

@@ -3,7 +3,7 @@
 use super::senders::{COUNTER, DELTAS, GAUGE, LINES};
 use metrics::series::{self, Part};
 use model::envelope::FrameKind;
-use otlp_types::metrics::{MetricsData, metric, number_data_point};
+use opentelemetry_proto::tonic::metrics::v1::{MetricsData, metric, number_data_point};
 use prost::Message;
 use std::collections::BTreeMap;
 use store::frame_codec;

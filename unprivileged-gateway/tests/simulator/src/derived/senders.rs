@@ -4,10 +4,12 @@ use fastrand::Rng;
 use metrics::series::{SeriesWriter, Type};
 use model::envelope::{FrameKind, IntakeMetadata};
 use model::signal::Signal;
-use otlp_types::common::{AnyValue, KeyValue, any_value};
-use otlp_types::logs::{LogRecord, LogsData, ResourceLogs, ScopeLogs};
-use otlp_types::metrics::{Metric, MetricsData, NumberDataPoint, ResourceMetrics, ScopeMetrics, Sum};
-use otlp_types::metrics::{metric, number_data_point};
+use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value};
+use opentelemetry_proto::tonic::logs::v1::{LogRecord, LogsData, ResourceLogs, ScopeLogs};
+use opentelemetry_proto::tonic::metrics::v1::{
+    Metric, MetricsData, NumberDataPoint, ResourceMetrics, ScopeMetrics, Sum,
+};
+use opentelemetry_proto::tonic::metrics::v1::{metric, number_data_point};
 use prost::Message;
 use std::collections::VecDeque;
 use store::intake::IncomingFrame;

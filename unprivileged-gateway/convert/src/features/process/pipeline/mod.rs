@@ -23,8 +23,8 @@ use std::collections::BTreeSet;
 const PARSERS_MAX: usize = 100;
 
 /// The range of `multiline.wait` in nanoseconds.
-const WAIT_MIN: u128 = 100_000_000;
-const WAIT_MAX: u128 = 60_000_000_000;
+const WAIT_MIN: u64 = 100_000_000;
+const WAIT_MAX: u64 = 60_000_000_000;
 
 /// The names that have a fixed meaning in a condition.
 const RESERVED: [&str; 3] = ["line", "level", "name"];

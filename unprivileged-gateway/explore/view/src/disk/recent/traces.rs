@@ -162,7 +162,7 @@ impl View {
 
     /// Returns the trace with the hexadecimal `id`, or `None` if the ID is invalid or the trace has no recent span.
     pub fn trace(&self, id: &str) -> Option<TraceResponse> {
-        let trace_id = hex::encode(&text_search::trace_id(id)?);
+        let trace_id = hex::encode(text_search::trace_id(id)?);
 
         let mut found: Vec<HeldSpan> = Vec::new();
         let mut bytes = 0;
@@ -348,7 +348,7 @@ impl Trace {
 
     fn summary(&self) -> TraceSummary {
         TraceSummary {
-            trace_id: hex::encode(&self.id),
+            trace_id: hex::encode(self.id),
             service: self.root.service.clone(),
             name: self.root.name.clone(),
             start_ms: self.start as f64 / 1e6,

@@ -36,7 +36,7 @@ impl Sampled {
     }
 
     fn reference(&self) -> SpanReference {
-        SpanReference { trace_id: hex::encode(&self.span.trace_id), span_id: shown_id(self.span.span_id).into() }
+        SpanReference { trace_id: hex::encode(self.span.trace_id), span_id: shown_id(self.span.span_id).into() }
     }
 }
 

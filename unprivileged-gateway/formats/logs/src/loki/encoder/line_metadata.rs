@@ -95,8 +95,12 @@ impl SharedMetadata {
         for (name, value) in line.metadata.pairs() {
             (self.is_plain(name) && is_text(value)).then(|| append(name, value))??;
         }
-        line.trace_id.iter().try_for_each(|id| append(TRACE_ID.as_bytes(), hex::encode_array(id).as_flattened()))?;
-        line.span_id.iter().try_for_each(|id| append(SPAN_ID.as_bytes(), hex::encode_array(id).as_flattened()))?;
+        line.trace_id
+            .iter()
+            .try_for_each(|id| append(TRACE_ID.as_bytes(), hex::Buffer::<_>::new().format(id).as_bytes()))?;
+        line.span_id
+            .iter()
+            .try_for_each(|id| append(SPAN_ID.as_bytes(), hex::Buffer::<_>::new().format(id).as_bytes()))?;
         line.level().iter().try_for_each(|level| append(LEVEL.as_bytes(), level.as_bytes()))?;
         Some((entries, size))
     }
@@ -120,10 +124,10 @@ impl SharedMetadata {
             own.plain(&String::from_utf8_lossy(&metadata_name(name.as_bytes())), value.as_bytes());
         }
         if let Some(id) = &line.trace_id {
-            own.plain(TRACE_ID, hex::encode_array(id).as_flattened());
+            own.plain(TRACE_ID, hex::Buffer::<_>::new().format(id).as_bytes());
         }
         if let Some(id) = &line.span_id {
-            own.plain(SPAN_ID, hex::encode_array(id).as_flattened());
+            own.plain(SPAN_ID, hex::Buffer::<_>::new().format(id).as_bytes());
         }
         if let Some(level) = &line.level() {
             own.plain(LEVEL, level.as_bytes());

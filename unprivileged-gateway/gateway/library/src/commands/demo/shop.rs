@@ -4,12 +4,13 @@
 //! A few cards are declined on any day. Two incidents begin shortly before the demo starts: the payments of one
 //! customer fail, and a new version of `cart` runs one statement for each item.
 
-use otlp_types::common::any_value::Value;
-use otlp_types::common::{AnyValue, KeyValue, Resource};
-use otlp_types::logs::{LogRecord, LogsData, ResourceLogs, ScopeLogs};
-use otlp_types::trace::span::{Event, SpanKind};
-use otlp_types::trace::status::StatusCode;
-use otlp_types::trace::{ResourceSpans, ScopeSpans, Span, Status, TracesData};
+use opentelemetry_proto::tonic::common::v1::any_value::Value;
+use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
+use opentelemetry_proto::tonic::logs::v1::{LogRecord, LogsData, ResourceLogs, ScopeLogs};
+use opentelemetry_proto::tonic::resource::v1::Resource;
+use opentelemetry_proto::tonic::trace::v1::span::{Event, SpanKind};
+use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
+use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status, TracesData};
 use std::collections::BTreeMap;
 
 const MS: u64 = 1_000_000;

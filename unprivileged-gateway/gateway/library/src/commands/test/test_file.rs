@@ -404,5 +404,5 @@ fn one_of(names: &[String]) -> String {
 }
 
 pub(super) fn trace_id(text: &str) -> Option<Vec<u8>> {
-    model::hex::decode_array::<16>(text.as_bytes()).map(Vec::from)
+    model::hex::decode_to_array::<_, 16>(text).ok().map(Vec::from)
 }

@@ -4,7 +4,7 @@ mod boots;
 
 use super::*;
 use config::{FakeEnvironment, Request, load};
-use otlp_types::logs::LogsData;
+use opentelemetry_proto::tonic::logs::v1::LogsData;
 use prost::Message;
 use std::io::Write;
 use std::path::{Path, PathBuf};

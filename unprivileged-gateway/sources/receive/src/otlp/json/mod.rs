@@ -13,15 +13,15 @@
 //! limit. Beyond that, an invalid nested value costs the value that contains it.
 
 mod characters;
-mod schema;
+mod push;
 
 use crate::listener::errors::RequestError;
 use model::base64;
 use model::otlp::Repair;
+use model::otlp::schema::{self, Field, MessageSchema, Presence, Type};
 use model::proto::otlp::{any_value, log_record};
 use model::signal::Signal;
 use model::wire::NESTING_MAX;
-use schema::{Field, Message, Presence, Type};
 use serde::de::{DeserializeSeed, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
@@ -67,8 +67,7 @@ pub(super) fn convert_push(text: &[u8], max: usize) -> Result<Vec<u8>, RequestEr
         is_in_value: false,
         repair: None,
     };
-    out.read(&schema::PUSH_REQUEST, text)
-        .map_err(|e| RequestError::Malformed(format!("invalid push.v1 request: {e}")))?;
+    out.read(&push::REQUEST, text).map_err(|e| RequestError::Malformed(format!("invalid push.v1 request: {e}")))?;
     Ok(out.bytes)
 }
 
@@ -80,9 +79,9 @@ fn read(
     repair: Option<Repair>,
 ) -> Result<(Vec<u8>, Option<Repair>), RequestError> {
     let message = match signal {
-        Signal::Logs => &schema::EXPORT_LOGS_SERVICE_REQUEST,
-        Signal::Traces => &schema::EXPORT_TRACE_SERVICE_REQUEST,
-        Signal::Metrics => &schema::EXPORT_METRICS_SERVICE_REQUEST,
+        Signal::Logs => &schema::LOGS_REQUEST,
+        Signal::Traces => &schema::TRACES_REQUEST,
+        Signal::Metrics => &schema::METRICS_REQUEST,
         Signal::Profiles => {
             return Err(RequestError::Malformed(
                 "JSON is not supported for profiles; send application/x-protobuf".into(),
@@ -121,7 +120,7 @@ struct Out {
 }
 
 impl Out {
-    fn read(&mut self, message: &'static Message, text: &[u8]) -> Result<(), serde_json::Error> {
+    fn read(&mut self, message: &'static MessageSchema, text: &[u8]) -> Result<(), serde_json::Error> {
         let mut json = serde_json::Deserializer::from_slice(text);
         MessageSeed { message, out: self, depth: 0 }.deserialize(&mut json)?;
         json.end()
@@ -195,7 +194,7 @@ fn has_name(field: &Field, key: &str) -> bool {
 
 /// Reads one JSON object as one message, without its length.
 struct MessageSeed<'a> {
-    message: &'static Message,
+    message: &'static MessageSchema,
     out: &'a mut Out,
     depth: u32,
 }
@@ -211,7 +210,7 @@ impl<'de> Visitor<'de> for MessageSeed<'_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "an object ({})", self.message.name.to_ascii_lowercase())
+        write!(f, "an object ({})", self.message.name)
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
@@ -230,7 +229,7 @@ impl<'de> Visitor<'de> for MessageSeed<'_> {
 }
 
 /// Resolves a key to its field, or to `None` if the message has no such field.
-struct FieldName(&'static Message);
+struct FieldName(&'static MessageSchema);
 
 impl<'de> DeserializeSeed<'de> for FieldName {
     type Value = Option<&'static Field>;
@@ -245,7 +244,7 @@ impl Visitor<'_> for FieldName {
         f.write_str("a field name")
     }
     fn visit_str<E: Error>(self, key: &str) -> Result<Self::Value, E> {
-        Ok(self.0.fields.iter().find(|field| has_name(field, key)))
+        Ok(self.0.declared.iter().find(|field| has_name(field, key)))
     }
 }
 
@@ -477,7 +476,7 @@ impl ValueVisitor<'_> {
                 self.fixed(value.to_le_bytes());
             }
             Type::LogTime if self.out.is_tolerant() && u64::try_from(value).is_err() => self.omit_log_time(value),
-            Type::Fixed64 | Type::LogTime => {
+            Type::Fixed64 | Type::PointTime | Type::LogTime => {
                 let value = self.narrow::<u64, E>(value)?;
                 self.fixed(value.to_le_bytes());
             }

@@ -4,9 +4,9 @@
 mod fuzz;
 use crate::fuzz_tests::smoke;
 
-use super::schema::{ALL, Message as Table, Presence, Type};
 use super::*;
 use crate::otlp::tests::{logs, traces};
+use model::otlp::schema::{ALL, MessageSchema as Table, Presence, Type};
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
@@ -83,7 +83,7 @@ fn number_of(kind: Type) -> i32 {
         Type::Int64 => 3,
         Type::Uint64 => 4,
         Type::Int32 => 5,
-        Type::Fixed64 | Type::LogTime => 6,
+        Type::Fixed64 | Type::PointTime | Type::LogTime => 6,
         Type::Fixed32 => 7,
         Type::Bool => 8,
         Type::Text => 9,
@@ -97,7 +97,7 @@ fn number_of(kind: Type) -> i32 {
 }
 
 fn flat(name: &str) -> String {
-    name.replace('_', "").to_ascii_lowercase()
+    name.trim_start_matches("Span.").to_ascii_lowercase()
 }
 
 /// Messages by flattened name, and the names of each enum's values.
@@ -128,9 +128,9 @@ fn published() -> Published {
 }
 
 fn agrees(table: &Table, with: &descriptor::Type, enums: &BTreeMap<String, Vec<String>>) -> bool {
-    table.fields.len() == with.fields.len()
+    table.declared.len() == with.fields.len()
         && with.fields.iter().all(|field| {
-            table.fields.iter().any(|ours| {
+            table.declared.iter().any(|ours| {
                 let presence = match (field.label, field.oneof) {
                     (3, _) => Presence::Repeated,
                     (_, Some(_)) => Presence::Explicit,

@@ -1,7 +1,8 @@
 use super::*;
 use crate::enrich::{Attributor, Sender};
-use otlp_types::common::{AnyValue, KeyValue, Resource, any_value};
-use otlp_types::trace::{ResourceSpans, TracesData};
+use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value};
+use opentelemetry_proto::tonic::resource::v1::Resource;
+use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, TracesData};
 use pods::chosen::sample_rule;
 use pods::hop::Via;
 use pods::object::Container;
