@@ -14,19 +14,9 @@ shell_scripts() {
 }
 
 python_files() {
-    local tools=$CARGO_TARGET_DIR/tools/lint sources
-    python_tools "$tools" scripts/lint-requirements.txt || { echo "SKIP lint of Python: no ruff and mypy" && return; }
-    "$tools/bin/ruff" check --no-cache . && "$tools/bin/ruff" format --no-cache --check . || return 1
-
-    # OpenTelemetry's SDK is installed in another environment.
-    for sources in scripts/{testkit,line_width.py,module_cycles.py,summary.py,sbom.py,notices.py} \
-        unprivileged-gateway/tests/{real,contract,manual,rules,benches,endurance} \
-        unprivileged-gateway/tests/{destinations,confirmations,operator_input,safeguards}.py \
-        unprivileged-gateway/formats/metrics/tests/it \
-        nix/tests/{build,sources,whole}.py helm/tests/cluster privileged-probe/tests/languages/bench.py; do
-        MYPYPATH=scripts "$tools/bin/mypy" --strict --python-version 3.11 --ignore-missing-imports \
-            --cache-dir "$tools/cache" "$sources" || return 1
-    done
+    need_python scripts/lint-requirements.txt || { echo "SKIP lint of Python: no ruff and mypy" && return; }
+    "$PYTHON" -m ruff check --no-cache . && "$PYTHON" -m ruff format --no-cache --check . || return 1
+    "$PYTHON" -m mypy --cache-dir "$CARGO_TARGET_DIR/tools/mypy-cache"
 }
 
 web_ui() {
@@ -55,21 +45,20 @@ need python3 python3 "running the lints" || fail "python3 is missing: apt-get in
 need git git "listing the files to lint" || fail "git is missing: apt-get install git"
 cargo fetch --locked --quiet || fail "the crates cannot be downloaded"
 
-PLACES=2
 begin_steps lint
-enqueue "clippy" nix/check.sh lint
-enqueue "rustfmt" nix/check.sh format
-enqueue "width of lines" python3 -B scripts/line_width.py
-enqueue "cycles between modules" python3 -B scripts/module_cycles.py
+step "clippy" nix/check.sh lint
+step "rustfmt" nix/check.sh format
+step "width of lines" python3 -B scripts/line_width.py
+step "cycles between modules" python3 -B scripts/module_cycles.py
 for architecture in x86_64 aarch64; do
-    enqueue "BPF program for $architecture" "${CLANG:-clang}" -target bpf -mcpu=v3 -g -O2 -Wall -Werror \
+    step "BPF program for $architecture" "${CLANG:-clang}" -target bpf -mcpu=v3 -g -O2 -Wall -Werror \
         "-DARCH_$architecture" -c -o /dev/null ebpf/programs/cpu.bpf.c
 done
-enqueue "shell scripts" shell_scripts
-enqueue "Python" python_files
-enqueue "web UI" web_ui
-enqueue "chart" chart
-enqueue "workflows" workflows
-enqueue "licences and sources" dependencies
-enqueue "rustdoc" nix/check.sh docs
+step "shell scripts" shell_scripts
+step "Python" python_files
+step "web UI" web_ui
+step "chart" chart
+step "workflows" workflows
+step "licences and sources" dependencies
+step "rustdoc" nix/check.sh docs
 end_steps

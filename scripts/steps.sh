@@ -1,44 +1,31 @@
 # Runs the steps of the tests and the lints. Every step runs even if an earlier one has failed, so that one run
-# shows all failures.
-#
-# Each step writes its output to a numbered file in $RESULTS, from which summary.py makes the report.
+# shows all failures. summary.py makes the report from the files that the steps leave in $RESULTS.
 # shellcheck shell=bash
 
-# begin_steps NAME: starts a run, whose results replace those in target/results/NAME.
+# begin_steps NAME: starts a run, whose results replace those in target/results/NAME. Within a step of another run, the
+# results are added to that one.
 begin_steps() {
+    [ -z "${JUNIT:-}" ] || return 0
+    export RESULTS
     RESULTS=$(target_dir)/results/$1
     { rm -rf "$RESULTS" && mkdir -p "$RESULTS"; } ||
         fail "cannot replace $RESULTS; if root has run the tests, use: sudo chown -R $(id -un) $(target_dir)"
-    step_number=100
 }
 
-# run_step NAME COMMAND...: runs the command with its output in the step's file, and prints one line about it.
-run_step() {
-    local file=$RESULTS/$step_number begun=$SECONDS outcome=ok
-    # A step that is killed keeps this entry.
-    printf 'FAILED 0 %s\n' "$1" >"$file.step"
-    ("${@:2}") </dev/null >"$file.log" 2>&1 || outcome=FAILED
-    printf '%s %s %s\n' "$outcome" "$((SECONDS - begun))" "$1" >"$file.step"
-    printf '%-6s %5s s  %s\n' "$outcome" "$((SECONDS - begun))" "$1"
-    [ "$outcome" = ok ]
-}
-
-# step NAME COMMAND...: runs a step in the foreground.
+# step NAME COMMAND...: runs the command, which may write a report of its tests to the file $JUNIT.
 step() {
-    step_number=$((step_number + 1))
-    run_step "$@"
+    local file=$RESULTS/${1// /-}
+    say "$1, after $SECONDS s"
+    # A step that is killed keeps this file.
+    touch "$file.failed"
+    (JUNIT=$file.xml "${@:2}") </dev/null 2>&1 | tee "$file.log"
+    [ "${PIPESTATUS[0]}" -eq 0 ] && rm "$file.failed"
 }
 
-# enqueue NAME COMMAND...: starts a step in the background, as soon as fewer than $PLACES are running.
-# $NICE lowers its priority.
-enqueue() {
-    while [ "$(jobs -rp | wc -l)" -ge "$PLACES" ]; do wait -n; done
-    step_number=$((step_number + 1))
-    (
-        trap - INT
-        [ -z "${NICE:-}" ] || renice -n "$NICE" "$BASHPID" >/dev/null
-        run_step "$@"
-    ) &
+# Prints the report. Fails if a step has failed.
+end_steps() {
+    say "$SECONDS s in total; the output of each step is in $RESULTS"
+    python3 -B "$ROOT/scripts/summary.py" "$RESULTS"
 }
 
 # select_steps [--list | NAME...]: sets the array SELECTED to these names, or else to all of the array STEPS.
@@ -79,12 +66,4 @@ recorded_step() {
     begin_steps "all/$1"
     step "$@" && report=$(python3 -B "$ROOT/scripts/summary.py" "$RESULTS") || return 1
     [[ ${report##*$'\n'} == "0 passed, 0 failed, "[1-9]* ]] || echo "$state" >"$RESULTS/passed"
-}
-
-# end_steps [OPTION...]: waits for all steps and prints the report of summary.py. Fails if a step has failed.
-# shellcheck disable=SC2120 # the options are optional
-end_steps() {
-    wait
-    say "$SECONDS s in total; the output of each step is in $RESULTS"
-    python3 -B "$ROOT/scripts/summary.py" "$RESULTS" "$@"
 }

@@ -10,9 +10,10 @@ cd "$ROOT" || exit 1
 [ "${1:-}" != --all ] || exec scripts/test-all.sh
 [ $# -eq 0 ] || fail "unknown argument $1; only \`make test-slow\` and \`make test-all\` have steps"
 
-stored_directories() {
-    need zstd zstd "unpacking storage directories" || { echo "SKIP stored directories: zstd is missing" && return; }
-    python3 -B unprivileged-gateway/tests/contract "$BULKHEAD_BIN_DIR" "$QUICK_ARCHIVE"
+python_tests() {
+    need zstd zstd "unpacking storage directories"
+    pytest -n 4 scripts unprivileged-gateway/tests/{contract/test_storage.py,real/connections/test_table.py} \
+        -k 'not test_storage or backlog-killed'
 }
 
 # Fails if `make run` would have to compile a crate again after the build of the tests.
@@ -32,13 +33,8 @@ need_python_sdk >/dev/null 2>&1 &
 build_tests
 wait
 step "one build for both commands" one_build
+step Rust nextest default
+step Python python_tests
 
-PLACES=3
-enqueue_programs "$SCENARIOS" --test-threads "$SCENARIO_THREADS"
-enqueue_programs "$CRATES"
-enqueue "stored directories of each release" stored_directories
-enqueue "table of verified connections" env -C unprivileged-gateway/tests/real python3 -B -m connections --table
-enqueue "runner of the tests" python3 -B scripts/test_steps.py
-
-mapfile -t slow_steps < <(scripts/test-slow.sh --list)
-end_steps --left-out "${slow_steps[@]}"
+say "\`make test-slow\` runs the slow tests, which nextest has called skipped, and those that need further tools"
+end_steps

@@ -12,6 +12,9 @@ use probe::parser_sandbox::ParserSandbox;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
 
+/// The tests share one observation, so nextest runs them under this name. It is listed as ignored too, and thus slow.
+const ALL: &str = "stacks_and_parsers";
+
 pub(crate) type Test<'a> = (&'static str, Box<dyn FnOnce() + 'a>);
 
 fn main() -> ExitCode {
@@ -20,9 +23,10 @@ fn main() -> ExitCode {
         programs::busy()
     }
     if args.iter().any(|a| a == "--list") {
+        println!("{ALL}: test");
         return ExitCode::SUCCESS;
     }
-    let filter: Vec<&String> = args.iter().filter(|a| !a.starts_with('-')).collect();
+    let filter: Vec<&String> = args.iter().filter(|a| !a.starts_with('-') && *a != ALL).collect();
     let sandbox = std::sync::Arc::new(ParserSandbox::start().expect("start the sandbox"));
     let killed = ParserSandbox::start().expect("start the second sandbox");
     let seen = kernel::observe(&sandbox, filter.is_empty() || filter.iter().any(|f| "kernel".contains(f.as_str())));

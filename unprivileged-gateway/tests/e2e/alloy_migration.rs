@@ -2,7 +2,6 @@
 //! line and deliver data.
 
 use crate::cluster::{Member, names};
-use crate::shared;
 use e2e::gateway::{READY_MAX, Setup};
 use e2e::load::{Load, missing_lines, pods, sink};
 use e2e::probe::{ProbeSetup, missing};
@@ -98,7 +97,6 @@ fn alloy_command_line(setup: &Setup, file: &Path) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn alloys_gateway_is_converted_and_passes_logs_traces_and_series() {
-    let _guard = shared().await;
     let sink = sink().await;
     let setup = Setup::default();
     let alloy = deployed("gateway.alloy", &sink)
@@ -122,7 +120,6 @@ async fn alloys_gateway_is_converted_and_passes_logs_traces_and_series() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_converted_gateway_on_alloys_address_requires_the_generated_token() {
-    let _guard = shared().await;
     let sink = sink().await;
     let setup = Setup::default();
     let alloy = deployed("gateway.alloy", &sink)
@@ -151,7 +148,6 @@ async fn a_converted_gateway_on_alloys_address_requires_the_generated_token() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stages_behind_the_loki_exporter_act_on_its_entries() {
-    let _guard = shared().await;
     let sink = sink().await;
     let setup = Setup::default();
     let alloy = r#"
@@ -213,7 +209,6 @@ const REPORT_SERIES: usize = 5;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn alloys_gateway_is_converted_and_two_replicas_share_the_targets() {
-    let _guard = shared().await;
     let sink = sink().await;
     let options = targets::Options { count: TARGETS, series: SERIES, ..targets::Options::default() };
     let fixture = Targets::start(options).await.expect("start the test server");
@@ -267,7 +262,6 @@ async fn alloys_collector_is_converted_and_passes_pod_logs_and_profiles() {
     if let Some(why) = missing() {
         return skip("a converted collector", &why);
     }
-    let _guard = shared().await;
     let sink = sink().await;
     let setup = Setup::default();
     let mut probe = ProbeSetup::default();

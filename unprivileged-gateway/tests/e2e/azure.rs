@@ -4,7 +4,6 @@
 //!
 //! Every process gets both of Azure's addresses replaced by [`Server::environment`], so none can contact a real one.
 
-use crate::shared;
 use e2e::gateway::{READY_MAX, Setup};
 use e2e::{binary, eventually, http};
 use serde_json::{Value, json};
@@ -120,7 +119,6 @@ fn identities() -> [(&'static str, Value); 3] {
 #[tokio::test]
 #[ignore = "slow"]
 async fn every_kind_of_destination_sends_the_token_of_every_identity() {
-    let _guard = shared().await;
     for (name, azuread) in identities() {
         let server = Server::start();
         let token = format!("{SECRET}-{name}-token");
@@ -163,7 +161,6 @@ async fn every_kind_of_destination_sends_the_token_of_every_identity() {
 
 #[tokio::test]
 async fn a_failure_includes_a_fix_and_shows_no_secret() {
-    let _guard = shared().await;
     let server = Server::start();
     let to =
         |path: &str, azuread: Value| json!({ "url": format!("http://{}/{path}", server.address), "azuread": azuread });
@@ -197,7 +194,6 @@ async fn a_failure_includes_a_fix_and_shows_no_secret() {
 
 #[tokio::test]
 async fn only_the_login_host_is_reached_through_the_proxy() {
-    let _guard = shared().await;
     let server = Server::start();
     let proxy = Server::start();
     // This address also reaches the test server, but does not count as loopback, which would bypass the proxy.

@@ -1,7 +1,6 @@
 //! Tests backends that are down or slow, refuse requests, or send invalid responses. Records must stay in the backlog,
 //! and only permanently rejected ones may be quarantined.
 
-use crate::{shared, timed};
 use e2e::gateway::{Gateway, Setup};
 use e2e::load::{Load, Sent, sink, sink_at};
 use e2e::{eventually, free_address};
@@ -44,27 +43,23 @@ async fn waits_and_delivers(fault: Fault) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backend_that_responds_with_503_is_retried() {
-    let _guard = shared().await;
     waits_and_delivers(Fault { status: Some(503), ..Fault::default() }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backend_that_is_out_of_quota_is_retried() {
-    let _guard = shared().await;
     waits_and_delivers(Fault { status: Some(429), ..Fault::default() }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn an_invalid_response_does_not_count_as_success() {
-    let _guard = shared().await;
     waits_and_delivers(Fault { invalid: Some(InvalidResponse::OddStatus), ..Fault::default() }).await;
     waits_and_delivers(Fault { invalid: Some(InvalidResponse::Close), ..Fault::default() }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_response_causes_duplicates_but_no_loss() {
-    let _guard = shared().await;
     let fault = Fault { invalid: Some(InvalidResponse::Close), stores: true, ..Fault::default() };
     let (_setup, _gateway, sink, sent) = send_under_fault(fault).await;
     eventually("the sink has injected the fault", TIMEOUT, || faults_met(&sink) >= 1);
@@ -76,7 +71,6 @@ async fn a_lost_response_causes_duplicates_but_no_loss() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backend_that_starts_late_gets_everything() {
-    let _guard = shared().await;
     let late = free_address();
     let setup = Setup::default().loki("logs", Some(late), "");
     let gateway = setup.start();
@@ -90,7 +84,6 @@ async fn a_backend_that_starts_late_gets_everything() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_400_with_a_known_reason_sets_the_batch_aside_until_an_operator_sends_it_again() {
-    let _guard = shared().await;
     let (setup, gateway, sink, sent) = send_under_fault(Fault { status: Some(400), ..Fault::default() }).await;
     let aside = eventually("records are quarantined", TIMEOUT, || {
         Some(gateway.destination("loki", "logs")).filter(|d| d.quarantined > 0 && d.waiting == 0)
@@ -107,8 +100,7 @@ async fn a_400_with_a_known_reason_sets_the_batch_aside_until_an_operator_sends_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_400_with_an_endless_body_is_read_with_a_cap() {
-    let _guard = timed().await;
+async fn timed_a_400_with_an_endless_body_is_read_with_a_cap() {
     let (_setup, mut gateway, _sink, _sent) =
         send_under_fault(Fault { invalid: Some(InvalidResponse::Endless), ..Fault::default() }).await;
     eventually("the gateway stops reading and reports the response", TIMEOUT, || {
@@ -122,7 +114,6 @@ async fn a_400_with_an_endless_body_is_read_with_a_cap() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_over_its_limit_does_not_hold_up_the_others() {
-    let _guard = shared().await;
     let fault = Fault { status: Some(429), stream: Some("service_name=\"cart\"".into()), ..Fault::default() };
     let (_setup, gateway, sink, sent) = send_under_fault(fault).await;
     // The load has four services in equal parts. Three of them must arrive while the fourth is over its limit.
@@ -137,8 +128,7 @@ async fn a_stream_over_its_limit_does_not_hold_up_the_others() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn a_stalled_backend_does_not_block_senders() {
-    let _guard = timed().await;
+async fn timed_a_stalled_backend_does_not_block_senders() {
     let sink = sink().await;
     sink.fault(Fault { stall: true, ..Fault::default() });
     let setup = Setup::default().loki("logs", sink.loki, "");

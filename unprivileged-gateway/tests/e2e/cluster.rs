@@ -4,7 +4,6 @@
 //! Ownership is read from the gateways and from the targets' request log. Detection times come from each gateway's own
 //! event list, and are only printed. The simulation in the crate `cluster` checks their limits on a simulated clock.
 
-use crate::{shared, timed};
 use e2e::dns::{Dns, DnsRecord};
 use e2e::gateway::{Gateway, Setup};
 use e2e::{eventually, free_address, free_port, http, now_ms, print_line, skip};
@@ -130,8 +129,7 @@ fn each_scraped_by_one(fixture: &Targets) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn join_kill_leave_each_of_a_thousand_targets_has_one_owner() {
-    let _guard = timed().await;
+async fn timed_join_kill_leave_each_of_a_thousand_targets_has_one_owner() {
     let options = targets::Options { count: TARGETS, series: 1, ..targets::Options::default() };
     let fixture = Targets::start(options).await.expect("start the test server");
     let stored = e2e::Scratch::default();
@@ -206,7 +204,6 @@ async fn join_kill_leave_each_of_a_thousand_targets_has_one_owner() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_join_over_the_admin_port_and_one_with_another_key_stays_alone() {
-    let _guard = shared().await;
     let stored = e2e::Scratch::default();
     let key = stored.path().join("key");
     let other = stored.path().join("other");
@@ -240,7 +237,6 @@ async fn members_join_over_the_admin_port_and_one_with_another_key_stays_alone()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_are_found_by_every_kind_of_name_once_dns_knows_them() {
-    let _guard = shared().await;
     let stored = e2e::Scratch::default();
     let dns = match Dns::open(stored.path()).await {
         Ok(dns) => dns,
@@ -358,7 +354,6 @@ impl Drop for NetworkNamespaces {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn partition_heal_each_side_works_alone_and_both_sides_merge_again() {
-    let _guard = shared().await;
     let network = match NetworkNamespaces::build(MEMBERS) {
         Ok(network) => network,
         Err(why) => return skip("partition_heal", &format!("it needs network namespaces, and {why}")),

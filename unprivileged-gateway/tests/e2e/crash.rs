@@ -1,6 +1,5 @@
 //! Tests that every acknowledged record reaches the backend when a gateway under load is killed at arbitrary moments.
 
-use crate::timed;
 use e2e::gateway::{Gateway, Setup};
 use e2e::load::{Load, Sending, Sent, sink};
 use e2e::{eventually, rounds};
@@ -87,8 +86,7 @@ fn backend_faults(round: u32) -> (&'static str, Fault) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn kill_9_loses_nothing_that_was_acknowledged() {
-    let _guard = timed().await;
+async fn timed_kill_9_loses_nothing_that_was_acknowledged() {
     let sink = Arc::new(sink().await);
     let mut setup = Setup::default().loki("logs", sink.loki, "").otlp(
         "tempo",
@@ -138,7 +136,6 @@ async fn kill_9_loses_nothing_that_was_acknowledged() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_kill_during_an_outage_loses_nothing() {
-    let _guard = crate::shared().await;
     let sink = sink().await;
     sink.fault(Fault { status: Some(503), ..Fault::default() });
     let setup = Setup::default().loki("logs", sink.loki, "").otlp(
@@ -182,8 +179,7 @@ fn settle(sent: &[Sent], sink: &Sink, gateway: &Gateway) -> u64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn a_backlog_neither_delays_the_start_nor_fills_the_memory() {
-    let _guard = timed().await;
+async fn timed_a_backlog_neither_delays_the_start_nor_fills_the_memory() {
     let sink = sink().await;
     sink.fault(Fault { stall: true, ..Fault::default() });
     let setup = Setup::default().loki("logs", sink.loki, "");
@@ -208,8 +204,7 @@ async fn a_backlog_neither_delays_the_start_nor_fills_the_memory() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn sigterm_exits_with_0_within_five_seconds_and_keeps_the_backlog() {
-    let _guard = timed().await;
+async fn timed_sigterm_exits_with_0_within_five_seconds_and_keeps_the_backlog() {
     let sink = sink().await;
     sink.fault(Fault { stall: true, ..Fault::default() });
     let setup = Setup::default().loki("logs", sink.loki, "");

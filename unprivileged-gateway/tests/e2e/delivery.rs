@@ -1,6 +1,5 @@
 //! Tests that records reach the backend exactly once, for each listener, encoding and compression.
 
-use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::{Load, sink};
 use e2e::{eventually, stand_in};
@@ -14,7 +13,6 @@ const COMPRESSIONS: [Compression; 3] = [Compression::None, Compression::Gzip, Co
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn logs_reach_loki_complete_and_once() {
-    let _guard = shared().await;
     let sink = sink().await;
     let setup = Setup::default().loki("logs", sink.loki, "");
     let gateway = setup.start();
@@ -36,7 +34,6 @@ async fn logs_reach_loki_complete_and_once() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn traces_reach_an_otlp_backend_complete_and_once() {
-    let _guard = shared().await;
     for (out, more) in [(Protocol::Grpc, "protocol: grpc"), (Protocol::Http, "protocol: http")] {
         for compression_name in ["none", "gzip", "zstd"] {
             let sink = sink().await;
@@ -63,7 +60,6 @@ async fn traces_reach_an_otlp_backend_complete_and_once() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn every_destination_gets_every_record_of_its_signals() {
-    let _guard = shared().await;
     let one = sink().await;
     let two = sink().await;
     let three = sink().await;
@@ -84,7 +80,6 @@ async fn every_destination_gets_every_record_of_its_signals() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_signal_without_a_destination_is_not_served() {
-    let _guard = shared().await;
     let sink = sink().await;
     let setup = Setup::default().loki("logs", sink.loki, "");
     let _gateway = setup.start();
@@ -107,7 +102,6 @@ fn header_recorder<const N: usize>(names: [&'static str; N]) -> (SocketAddr, Rec
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn headers_and_tokens_may_have_text_outside_ascii() {
-    let _guard = shared().await;
     let (loki, pushes) = header_recorder(["authorization", "x-site"]);
     let (fleet, reports) = header_recorder(["authorization"]);
     let setup = Setup::default();

@@ -1,6 +1,5 @@
 //! Tests that OTLP deltas are each counted once in the sums at a remote write receiver, even if the gateway crashes.
 
-use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::sink;
 use e2e::prometheus::{Prometheus, binary};
@@ -51,7 +50,6 @@ fn send_all(to: SocketAddr, begin_ms: u64, acked: &AtomicU64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn deltas_add_up_to_the_same_sums_through_kills_of_the_gateway() {
-    let _guard = shared().await;
     let sink = sink().await;
     let to = sink.remote_write.expect("the sink should have this listener");
     let extra = format!("send: {{ remote_write: {{ sink: {{ url: \"http://{to}/api/v1/write\" }} }} }}\n");
@@ -91,7 +89,6 @@ async fn deltas_add_up_to_the_same_sums_through_kills_of_the_gateway() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_kill_after_a_purge_leaves_the_sums_right() {
-    let _guard = shared().await;
     let sink = sink().await;
     let send = format!("remote_write: {{ sink: {{ url: 'http://{}/api/v1/write' }} }}", sink.remote_write.unwrap());
     let setup = Setup { send, ..Setup::default() };
@@ -129,7 +126,6 @@ fn with_prometheus(scenario: &str, config: &str) -> Option<(Setup, Prometheus)> 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn metrics_of_the_python_sdk_are_in_prometheus_under_the_names_that_queries_use() {
-    let _guard = shared().await;
     let scenario = "metrics_of_the_python_sdk_are_in_prometheus_under_the_names_that_queries_use";
     let Some((setup, prometheus)) = with_prometheus(scenario, "{}") else { return };
     let _gateway = setup.start();
@@ -154,7 +150,6 @@ async fn metrics_of_the_python_sdk_are_in_prometheus_under_the_names_that_querie
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn prometheus_accepts_late_samples_in_its_window_and_older_ones_block_no_others() {
-    let _guard = shared().await;
     let scenario = "prometheus_accepts_late_samples_in_its_window_and_older_ones_block_no_others";
     let config = "storage: { tsdb: { out_of_order_time_window: 30m } }\n";
     let Some((setup, prometheus)) = with_prometheus(scenario, config) else { return };

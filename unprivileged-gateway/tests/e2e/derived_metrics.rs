@@ -1,7 +1,6 @@
 //! Tests the stages `metric` and `sum` with a Prometheus, through reloads, restarts and a scale-down.
 
 use crate::leave::sees_both;
-use crate::shared;
 use crate::span_metrics::{prometheus, reaches, value};
 use e2e::gateway::Setup;
 use e2e::{eventually, free_port, http, now_ms};
@@ -38,7 +37,6 @@ fn send_requests(to: &Setup, count: usize) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn lines_are_measured_before_they_are_dropped_and_through_a_reload() {
-    let _guard = shared().await;
     let Some((prometheus, mut setup)) = prometheus("lines_are_measured_before_they_are_dropped") else { return };
     let stages = |more: &str| {
         format!(
@@ -87,7 +85,6 @@ fn send_totals(to: &Setup, since_ms: u64, totals: &[(&str, u64)]) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_sum_continues_through_a_reset_a_scale_down_and_a_restart() {
-    let _guard = shared().await;
     let Some((prometheus, first)) = prometheus("a_sum_continues") else { return };
     let key = first.scratch.path().join("key");
     std::fs::write(&key, "a key that all members know").expect("write the key");
@@ -138,7 +135,6 @@ async fn a_sum_continues_through_a_reset_a_scale_down_and_a_restart() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn the_series_beyond_a_budget_become_one_and_usage_names_the_label() {
-    let _guard = shared().await;
     let Some((prometheus, mut setup)) = prometheus("the_series_beyond_a_budget") else { return };
     setup.extra = "process: [ { name: budget, signal: metrics, sum: { max_series: 5, interval: 1s } } ]\n".into();
     let _gateway = setup.start();

@@ -1,6 +1,5 @@
 //! Tests that a destination keeps its backlog when destinations are added, removed and renamed.
 
-use crate::shared;
 use e2e::eventually;
 use e2e::gateway::Setup;
 use e2e::load::{Load, sink};
@@ -11,7 +10,6 @@ use std::time::Duration;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_destination_commented_out_with_a_backlog_gets_it_when_put_back() {
-    let _guard = shared().await;
     let a = sink().await;
     let b = sink().await;
     let mut setup = Setup::default().loki("a", a.loki, "").loki("b", b.loki, "");
@@ -43,7 +41,6 @@ async fn a_destination_commented_out_with_a_backlog_gets_it_when_put_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_renamed_destination_continues_where_the_old_one_stopped() {
-    let _guard = shared().await;
     let sink = sink().await;
     let mut setup = Setup::default().loki("old", sink.loki, "");
     let gateway = setup.start();
@@ -68,7 +65,6 @@ async fn a_renamed_destination_continues_where_the_old_one_stopped() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_new_destination_starts_now_or_at_the_oldest_record_as_configured() {
-    let _guard = shared().await;
     let old = sink().await;
     let now = sink().await;
     let oldest = sink().await;

@@ -1,7 +1,6 @@
 //! Tests a real ext4 whose device fails for a while, and one that is frozen.
 
 use crate::disk_full::SmallDisk;
-use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::{Load, sink};
 use e2e::{eventually, http, skip};
@@ -64,7 +63,6 @@ fn wait_for_log(setup: &Setup, text: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_device_that_fails_during_delivery_and_a_start_loses_nothing() {
-    let _guard = shared().await;
     let sink = sink().await;
     let mut setup = Setup::default().loki("logs", sink.loki, "");
     let disk = match SmallDisk::make(setup.scratch.path(), DISK_MIB) {
@@ -120,7 +118,6 @@ impl Drop for Frozen<'_> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_frozen_file_system_closes_the_intake_until_it_is_thawed() {
-    let _guard = shared().await;
     let sink = sink().await;
     let mut setup = Setup::default().loki("logs", sink.loki, "");
     let disk = match SmallDisk::make(setup.scratch.path(), DISK_MIB) {

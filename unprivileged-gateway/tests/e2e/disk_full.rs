@@ -1,7 +1,6 @@
 //! Tests a full storage. Senders must be refused immediately, refused records must not be stored, and the gateway must
 //! still start and deliver.
 
-use crate::timed;
 use e2e::gateway::Setup;
 use e2e::load::{Load, Sent, sink};
 use e2e::{eventually, skip};
@@ -22,8 +21,7 @@ fn assert_refused_politely(sent: &Sent, code: u16) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn a_full_storage_refuses_without_waiting_and_keeps_nothing_it_refused() {
-    let _guard = timed().await;
+async fn timed_a_full_storage_refuses_without_waiting_and_keeps_nothing_it_refused() {
     for (protocol, code) in [(Protocol::Grpc, 8), (Protocol::Http, 429)] {
         let sink = sink().await;
         sink.fault(Fault { stall: true, ..Fault::default() });
@@ -97,13 +95,12 @@ impl Drop for SmallDisk {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn a_full_disk_refuses_and_recovers_and_loses_nothing() {
-    let _guard = timed().await;
+async fn timed_a_full_disk_refuses_and_recovers_and_loses_nothing() {
     let sink = sink().await;
     let mut setup = Setup::default().loki("logs", sink.loki, "");
     let disk = match SmallDisk::make(setup.scratch.path(), 96) {
         Ok(disk) => disk,
-        Err(why) => return skip("a_full_disk_refuses_and_recovers_and_loses_nothing", &why),
+        Err(why) => return skip("timed_a_full_disk_refuses_and_recovers_and_loses_nothing", &why),
     };
     setup.storage = disk.at.join("wal");
     setup.storage_max = "1GiB".into(); // more than the disk holds
@@ -142,13 +139,14 @@ fn fill(file: &Path) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn a_gateway_starts_without_a_free_block_delivers_and_opens_its_intake_later() {
-    let _guard = timed().await;
+async fn timed_a_gateway_starts_without_a_free_block_delivers_and_opens_its_intake_later() {
     let sink = sink().await;
     let mut setup = Setup::default().loki("logs", sink.loki, "");
     let disk = match SmallDisk::make(setup.scratch.path(), 96) {
         Ok(disk) => disk,
-        Err(why) => return skip("a_gateway_starts_without_a_free_block_delivers_and_opens_its_intake_later", &why),
+        Err(why) => {
+            return skip("timed_a_gateway_starts_without_a_free_block_delivers_and_opens_its_intake_later", &why);
+        }
     };
     setup.storage = disk.at.join("wal");
     setup.storage_max = "256MiB".into();

@@ -3,7 +3,6 @@
 //!
 //! `BULKHEAD_CUTS` sets the number of interruptions.
 
-use crate::{shared, timed};
 use e2e::dns::Dns;
 use e2e::gateway::{Gateway, Setup};
 use e2e::load::{Load, Sending, sink};
@@ -75,7 +74,6 @@ fn settled(edge: &Gateway) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_four_signals_go_from_an_edge_through_a_core_to_their_backends() {
-    let _guard = shared().await;
     let sink = sink().await;
     let (mut core, certificates) = core(&sink, None, "core", free_address());
     let at = core.receive.split('"').nth(1).expect("the configuration should have an address").to_owned();
@@ -115,7 +113,6 @@ async fn all_four_signals_go_from_an_edge_through_a_core_to_their_backends() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_backlog_takes_the_new_way_when_an_edge_replaces_the_backends_and_back() {
-    let _guard = shared().await;
     let sink = sink().await;
     let (core, certificates) = core(&sink, None, "core", free_address());
     let at = core.receive.split('"').nth(1).expect("the configuration should have an address").to_owned();
@@ -197,8 +194,7 @@ fn restart(setup: &Setup, process: Gateway, kill: bool) -> Gateway {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn interruptions_between_edge_and_core_neither_lose_nor_duplicate_records() {
-    let _guard = timed().await;
+async fn timed_interruptions_between_edge_and_core_neither_lose_nor_duplicate_records() {
     let sink = sink().await;
     let port = free_port();
     let (core, certificates) = core(&sink, None, "core", local(port));
@@ -274,7 +270,6 @@ async fn interruptions_between_edge_and_core_neither_lose_nor_duplicate_records(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn an_edge_goes_to_another_core_when_its_own_drains() {
-    let _guard = shared().await;
     let sink = sink().await;
     let port = free_port();
     let (first, certificates) = core(&sink, None, "core-1", local(port));
@@ -313,7 +308,6 @@ async fn an_edge_goes_to_another_core_when_its_own_drains() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_core_lists_its_edge_and_a_node_that_reports_over_http() {
-    let _guard = shared().await;
     let sink = sink().await;
     let at = free_address();
     let (core, certificates) = core(&sink, None, "core", at);

@@ -1,7 +1,6 @@
 //! Tests how edges join a core, stay on its list, and are removed or revoked.
 
 use crate::leave::sees_both;
-use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::{Load, sink};
 use e2e::{binary, eventually, free_address};
@@ -76,7 +75,6 @@ pub(crate) fn wait_for_log(setup: &Setup, text: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_token_lets_one_edge_in_and_every_other_use_gets_the_same_refusal() {
-    let _guard = shared().await;
     let sink = sink().await;
     let (core, at) = open_core("");
     let core = core.loki("logs", sink.loki, "");
@@ -116,7 +114,6 @@ async fn a_token_lets_one_edge_in_and_every_other_use_gets_the_same_refusal() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_dead_edge_stays_listed_through_a_kill_of_the_core_until_it_is_removed() {
-    let _guard = shared().await;
     let (mut core, at) = open_core("");
     core.extra = "local_view: {}\n".into();
     let running = core.start();
@@ -148,7 +145,6 @@ async fn a_dead_edge_stays_listed_through_a_kill_of_the_core_until_it_is_removed
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn all_members_know_a_used_token_and_a_revoked_edge() {
-    let _guard = shared().await;
     let sink = sink().await;
     let (gossip, listeners) = ([free_address(), free_address()], [free_address(), free_address()]);
     let [first, second] = [0, 1].map(|n| {

@@ -4,7 +4,6 @@ use crate::edge_joining::{joined_edge, open_core};
 use crate::log_records::now_ns;
 use crate::node_logs::{now_text, write_journal};
 use crate::remote_write_input::write;
-use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::sink;
 use e2e::probe::{ProbeSetup, missing};
@@ -195,7 +194,6 @@ async fn every_source_delivers_the_same_through_a_core_which_can_add_the_verifie
     if let Some(why) = missing() {
         return skip("sources through a core", &why);
     }
-    let _guard = shared().await;
     let backends = [Backends::start().await, Backends::start().await, Backends::start().await];
     let target = stand_in::start(|_| (200, "queue_length 1\n"));
 

@@ -3,7 +3,6 @@
 use crate::edge_joining::{joined_edge, open_core, wait_for_log};
 use crate::log_files::setups;
 use crate::log_records::received;
-use crate::shared;
 use crate::target_access::proxy;
 use e2e::gateway::Setup;
 use e2e::load::{Load, sink};
@@ -33,7 +32,6 @@ fn sent_over(edge: &Setup, transport: &str) -> f64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn an_edge_joins_and_sends_through_a_proxy_while_udp_is_blocked_and_then_returns() {
-    let _guard = shared().await;
     let sink = sink().await;
     let tcp = free_address();
     let (core, at) = open_core(&format!("listen_tcp: '{tcp}'"));
@@ -60,7 +58,6 @@ async fn an_edge_joins_and_sends_through_a_proxy_while_udp_is_blocked_and_then_r
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_connection_survives_new_addresses_and_no_tcp_port_is_open_by_default() {
-    let _guard = shared().await;
     let sink = sink().await;
     let (core, at) = open_core("");
     let core = core.loki("logs", sink.loki, "");
@@ -81,7 +78,6 @@ async fn a_connection_survives_new_addresses_and_no_tcp_port_is_open_by_default(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn silent_tcp_connections_keep_out_no_edge_over_udp() {
-    let _guard = shared().await;
     let tcp = free_address();
     let (core, at) = open_core(&format!("listen_tcp: '{tcp}'"));
     let _core = core.start();
@@ -96,7 +92,6 @@ async fn silent_tcp_connections_keep_out_no_edge_over_udp() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn at_most_drops_the_oldest_records_while_the_core_is_away() {
-    let _guard = shared().await;
     let sink = sink().await;
     let (core, at) = open_core("");
     let core = core.loki("logs", sink.loki, "");
@@ -123,7 +118,6 @@ async fn lines_of_a_file_wait_for_the_sync_of_a_request_or_a_stop_and_survive_ki
     if let Some(why) = missing() {
         return skip("node.max_delay", &why);
     }
-    let _guard = shared().await;
     let sink = sink().await;
     let (mut setup, mut probe_setup) = setups(&sink, "{ files: { app: {} } }");
     setup.name.push_str(", max_delay: 1m");

@@ -1,6 +1,5 @@
 //! Tests how `gateway profile` explains that it has found no samples.
 
-use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::Load;
 use e2e::{eventually, free_address};
@@ -20,7 +19,6 @@ fn assert_explains(setup: &Setup, flags: &[&str], expected: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_service_without_a_process_is_told_apart_from_an_unknown_one() {
-    let _guard = shared().await;
     let setup = Setup { extra: "local_view: {}\n".into(), ..Setup::default() };
     let _gateway = setup.start();
     Load::new(&setup, Protocol::Grpc, Signal::Logs).records(100).send().await;
@@ -33,7 +31,6 @@ async fn a_service_without_a_process_is_told_apart_from_an_unknown_one() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_missing_local_view_is_named() {
-    let _guard = shared().await;
     let send = format!("pyroscope: {{ profiles: {{ url: 'http://{}' }} }}", free_address());
     let setup = Setup { send, ..Setup::default() };
     let _gateway = setup.start();
@@ -42,7 +39,6 @@ async fn a_missing_local_view_is_named() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_probe_that_is_not_connected_comes_before_every_other_explanation() {
-    let _guard = shared().await;
     let mut setup = Setup::default();
     let socket = setup.scratch.path().join("probe.sock");
     setup.extra = format!("local_view: {{}}\nprobe: {{ socket: '{}' }}\n", socket.display());

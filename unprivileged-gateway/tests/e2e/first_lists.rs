@@ -1,7 +1,6 @@
 //! Tests that a new member takes no targets before it knows them, for each kind of discovery.
 
 use crate::cluster::Member;
-use crate::shared;
 use e2e::gateway::Setup;
 use e2e::{eventually, free_address, http};
 use loadgen::kube::{Api, Options, generate};
@@ -65,7 +64,6 @@ async fn serve_list(listener: TcpListener) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_member_waits_for_pods_that_are_slow_fail_or_are_denied() {
-    let _guard = shared().await;
     let (healthy, faulty) =
         (Api::start(Options::default()).await.unwrap(), Api::start(Options::default()).await.unwrap());
     for api in [&healthy, &faulty] {
@@ -87,7 +85,6 @@ async fn a_member_waits_for_pods_that_are_slow_fail_or_are_denied() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_member_waits_for_the_list_of_a_server() {
-    let _guard = shared().await;
     let (fast, slow) =
         (TcpListener::bind("127.0.0.1:0").await.unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
     let [with_list, without_list] = [&fast, &slow].map(|listener| {
@@ -102,7 +99,6 @@ async fn a_member_waits_for_the_list_of_a_server() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_member_waits_for_a_file() {
-    let _guard = shared().await;
     let scratch = e2e::Scratch::default();
     let [early, late] = ["early.json", "late.json"].map(|name| scratch.path().join(name));
     let [with_list, without_list] =

@@ -1,7 +1,6 @@
 //! Tests that a node with the fleet's key reports and responds in private.
 
 use crate::queries::{column, expect_nodes, get, node, send};
-use crate::shared;
 use e2e::eventually;
 use e2e::gateway::Setup;
 use std::io::{Read, Write};
@@ -55,7 +54,6 @@ fn collector(name: &str, gateway: SocketAddr, key: &str) -> Setup {
 #[tokio::test]
 #[ignore = "slow"]
 async fn only_a_node_with_the_key_is_heard_and_nothing_of_it_can_be_read_on_the_way() {
-    let _guard = shared().await;
     let gateway = node("gateway", "");
     let mut command = gateway.command();
     command.push(format!("--set=http.fleet_key_file={}", write_key(&gateway, KEY)));

@@ -1,6 +1,5 @@
 //! Tests that one gateway delivers all four signals, from a real probe and a real SDK, each to its backend.
 
-use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::{missing_lines, pods, sink};
 use e2e::probe::{ProbeSetup, missing};
@@ -15,7 +14,6 @@ async fn the_records_of_a_probe_and_an_sdk_reach_their_backends() {
     if let Some(why) = missing() {
         return skip("four signals", &why);
     }
-    let _guard = shared().await;
     let sink = sink().await;
     let mut probe = ProbeSetup::default();
     probe.arguments = vec!["--window".into(), "1s".into()];

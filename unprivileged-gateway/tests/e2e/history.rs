@@ -1,7 +1,6 @@
 //! Tests that searches keep the records of a member that has left, or name what they lack.
 
 use crate::queries::{column, expect_nodes, get, member};
-use crate::shared;
 use e2e::gateway::{Gateway, Setup};
 use e2e::load::sink;
 use e2e::{eventually, free_address, http};
@@ -50,7 +49,6 @@ fn leave(setup: &Setup, mut gateway: Gateway) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn history_follows_the_backlog_and_is_neither_delivered_nor_counted_twice() {
-    let _guard = shared().await;
     let sink = sink().await;
     let first = free_address();
     let [a, b] = [("a", first), ("b", free_address())].map(|(name, listen)| retaining(name, listen, first, &sink));
@@ -81,7 +79,6 @@ async fn history_follows_the_backlog_and_is_neither_delivered_nor_counted_twice(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn the_period_that_does_not_fit_is_named_also_by_a_member_that_joins_later() {
-    let _guard = shared().await;
     let sink = sink().await;
     let first = free_address();
     let names = [("a", first), ("b", free_address()), ("c", free_address())];
@@ -112,7 +109,6 @@ async fn the_period_that_does_not_fit_is_named_also_by_a_member_that_joins_later
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_member_that_returns_releases_the_records_that_it_has_handed_over() {
-    let _guard = shared().await;
     let sink = sink().await;
     let first = free_address();
     let [a, b] = [("a", first), ("b", free_address())].map(|(name, listen)| {
@@ -136,7 +132,6 @@ async fn a_member_that_returns_releases_the_records_that_it_has_handed_over() {
 
 #[tokio::test]
 async fn a_gateway_that_has_just_restarted_names_the_collectors_that_have_not_returned() {
-    let _guard = shared().await;
     let gateway = Setup { extra: "local_view: {}\n".into(), ..Setup::default() };
     let fleet = format!("local_view: {{}}\nfleet: {{ url: 'http://{}', allow_queries: true }}\n", gateway.http);
     let collector = Setup { name: "node-1".into(), extra: fleet, ..Setup::default() };

@@ -1,7 +1,6 @@
 //! Tests HTTP discovery with a server that fails in several ways and a target that denies the scrape. The last valid
 //! list must stay in use, each credential must reach only its own server, and a denial must be logged once.
 
-use crate::shared;
 use e2e::gateway::Setup;
 use e2e::{eventually, http};
 use nix::sys::signal::Signal;
@@ -54,7 +53,6 @@ impl Server {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn the_last_good_list_survives_errors_and_a_reload() {
-    let _guard = shared().await;
     let open = Server::start(200, "x 1\n").await;
     let closed = Server::start(403, "Forbidden (user=system:serviceaccount:a:b, resource=nodes)").await;
     let list =

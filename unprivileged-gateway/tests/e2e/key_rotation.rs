@@ -2,7 +2,6 @@
 
 use crate::cluster::{Member, names};
 use crate::queries::get;
-use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::Load;
 use e2e::{eventually, free_address};
@@ -47,7 +46,6 @@ fn assert_whole(members: &[Member]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_that_get_a_new_key_at_different_times_stay_one_cluster() {
-    let _guard = shared().await;
     let listeners = [free_address(), free_address(), free_address()];
     let mut members = Vec::from([0, 1].map(|n| member(n, &listeners, OLD_KEY, Setup::default())));
     assert_whole(&members);
@@ -62,7 +60,6 @@ async fn members_that_get_a_new_key_at_different_times_stay_one_cluster() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_search_names_a_replica_that_has_another_key() {
-    let _guard = shared().await;
     let listeners = [free_address(), free_address()];
     let members = [(0, OLD_KEY), (1, NEW_KEY)].map(|(n, key)| member(n, &listeners, key, Setup::default()));
 
@@ -75,7 +72,6 @@ async fn a_search_names_a_replica_that_has_another_key() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_healthy_member_names_the_one_that_cannot_deliver() {
-    let _guard = shared().await;
     let listeners = [free_address(), free_address()];
     let failing = Setup::default().loki("logs", Some(free_address()), "");
     let members = [member(0, &listeners, OLD_KEY, Setup::default()), member(1, &listeners, OLD_KEY, failing)];

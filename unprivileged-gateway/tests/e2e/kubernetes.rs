@@ -1,6 +1,5 @@
 //! Tests that memory stays bounded in a large cluster, and that intake does not wait for an unreachable Kubernetes API.
 
-use crate::{shared, timed};
 use e2e::gateway::{READY_MAX, Setup};
 use e2e::{eventually, free_address};
 use loadgen::kube::{Api, Options, generate};
@@ -19,8 +18,7 @@ fn setup(api: &str) -> Setup {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn ten_thousand_pods_need_less_than_100_mib() {
-    let _guard = timed().await;
+async fn timed_ten_thousand_pods_need_less_than_100_mib() {
     let api = Api::start(Options::default()).await.expect("start the test server");
     for at in 0..PODS {
         api.apply(generate::pod(at)).expect("apply the Kubernetes object");
@@ -43,7 +41,6 @@ async fn ten_thousand_pods_need_less_than_100_mib() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn an_unreachable_api_only_delays_readiness_by_ten_seconds() {
-    let _guard = shared().await;
     let listen = free_address();
     let setup = setup(&format!("http://{listen}"));
     let mut gateway = setup.spawn(&setup.command());

@@ -4,7 +4,6 @@
 //! `BULKHEAD_LEAVES` sets the number of rounds, and `BULKHEAD_LEAVE_MB` the backlog in each. In the second round and
 //! every twentieth after it, the leaving node is killed during the hand-over and restarted on its disk.
 
-use crate::{shared, timed};
 use e2e::gateway::{Gateway, READY_MAX, Setup};
 use e2e::load::{Load, sink};
 use e2e::{binary, eventually, free_address, free_port, http, print_line, rounds};
@@ -58,8 +57,7 @@ pub(super) fn sees_both(at: &Setup) -> Option<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn a_gateway_that_leaves_hands_over_its_backlog() {
-    let _guard = timed().await;
+async fn timed_a_gateway_that_leaves_hands_over_its_backlog() {
     let sink = sink().await;
     let (_stored, [stays, goes]) = pair(["stays", "goes"], &sink);
     let successor = stays.start();
@@ -106,7 +104,6 @@ async fn a_gateway_that_leaves_hands_over_its_backlog() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_successor_with_a_corrected_url_takes_the_backlog() {
-    let _guard = shared().await;
     let sink = sink().await;
     let (_stored, [stays, mut goes]) = pair(["stays", "goes"], &sink);
     goes.loki[0].1 = free_address();
@@ -122,7 +119,6 @@ async fn a_successor_with_a_corrected_url_takes_the_backlog() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn one_command_forgets_a_removed_destination_on_all_members() {
-    let _guard = shared().await;
     let sink = sink().await;
     let (_stored, members) = pair(["one", "other"], &sink);
     let mut members = members.map(|member| member.loki("trial", Some(free_address()), ""));
@@ -150,7 +146,6 @@ async fn one_command_forgets_a_removed_destination_on_all_members() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_restarting_replica_keeps_its_wal_and_a_surplus_one_hands_it_over() {
-    let _guard = shared().await;
     let sink = sink().await;
     sink.fault(Fault { status: Some(503), ..Fault::default() });
     let api = Api::start(Default::default()).await.expect("start the test server");
@@ -195,7 +190,6 @@ async fn a_restarting_replica_keeps_its_wal_and_a_surplus_one_hands_it_over() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_on_an_ephemeral_disk_is_not_lost_silently() {
-    let _guard = shared().await;
     let unreachable_address = free_address();
     let setup = Setup::default().loki("logs", Some(unreachable_address), "");
     let mut gateway = setup.spawn(&[setup.command(), vec!["--set".into(), "storage.ephemeral=true".into()]].concat());
@@ -213,7 +207,6 @@ async fn data_on_an_ephemeral_disk_is_not_lost_silently() {
 /// The quarantine must be handed over too, because nobody can read it once the disk is deleted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn quarantined_records_outlive_an_ephemeral_disk() {
-    let _guard = shared().await;
     let sink = sink().await;
     let (_stored, [stays, goes]) = pair(["stays", "goes"], &sink);
     let _successor = stays.start();

@@ -21,7 +21,6 @@ fn report(arguments: &str) -> (Option<i32>, [String; 4]) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn every_tier_has_a_row_and_all_records_arrive() {
-    let _guard = crate::shared().await;
     let (code, [json, rounds, samples, page]) = report("--tiers=500,1k --compression=zstd");
     let run: Value = serde_json::from_str(&json).expect("parse the JSON output");
     assert_eq!((code, rounds.lines().count(), page.matches("<svg").count()), (Some(0), 3, 5));
@@ -33,7 +32,6 @@ async fn every_tier_has_a_row_and_all_records_arrive() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_that_never_arrive_are_lost() {
-    let _guard = crate::shared().await;
     let options = sink::Options { otlp_grpc: Some(([127, 0, 0, 1], 0).into()), ..sink::Options::default() };
     let receiver = Sink::start(options).await.expect("start the test server");
     let at = receiver.otlp_grpc.expect("the sink should have this listener");

@@ -1,6 +1,5 @@
 //! Tests that every line reaches the backend while log files are written, rotated and compressed.
 
-use crate::{shared, timed};
 use e2e::gateway::Setup;
 use e2e::load::{missing_lines, sink};
 use e2e::probe::{ProbeSetup, missing};
@@ -100,11 +99,10 @@ fn campaign(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn rotation_with_compression_loses_no_line_and_repeats_lines_only_after_a_kill() {
+async fn timed_rotation_with_compression_loses_no_line_and_repeats_lines_only_after_a_kill() {
     if let Some(why) = missing() {
         return skip("rotation with compression", &why);
     }
-    let _guard = timed().await;
     for signal in [Signal::SIGTERM, Signal::SIGKILL] {
         let sink = unlimited_sink(0).await;
         let (setup, probe_setup) = setups(&sink, "{ pods: {} }");
@@ -137,11 +135,10 @@ fn is_stored(directory: &Path, texts: &[&str]) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn stack_traces_stay_whole_and_redacted_through_rotations_and_kills() {
+async fn timed_stack_traces_stay_whole_and_redacted_through_rotations_and_kills() {
     if let Some(why) = missing() {
         return skip("rotation with stack traces", &why);
     }
-    let _guard = timed().await;
     let sink = unlimited_sink(usize::MAX).await;
     let (mut setup, probe_setup) = setups(&sink, "{ pods: { parse: auto } }");
     let redact = format!("process: [ {{ name: keys, signal: logs, redact: {{ line: '{SECRET_PATTERN}' }} }} ]\n");
@@ -170,7 +167,6 @@ async fn text_arrives_as_utf8_and_read_errors_are_counted_by_file() {
     if let Some(why) = missing() {
         return skip("encodings of log files", &why);
     }
-    let _guard = shared().await;
     let sink = sink().await;
     let (setup, mut probe) = setups(&sink, "{ files: { app: {}, old: { encoding: windows-1251 } } }");
     for set in ["app", "old"] {

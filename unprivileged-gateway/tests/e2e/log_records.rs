@@ -1,7 +1,6 @@
 //! Tests what a backend gets from files with `parse`, and from OTLP records with impossible times.
 
 use crate::log_files::setups;
-use crate::shared;
 use e2e::load::sink;
 use e2e::probe::missing;
 use e2e::{eventually, http, skip};
@@ -39,7 +38,6 @@ async fn records_of_a_file_arrive_whole_with_their_time_level_ids_and_fields() {
     if let Some(why) = missing() {
         return skip("parsed records of log files", &why);
     }
-    let _guard = shared().await;
     let sink = sink().await;
     let parse = "{ labels: { region: ctx.region }, metadata: { user: user }, multiline: { wait: 200ms } }";
     let (mut setup, mut probe) = setups(&sink, &format!("{{ files: {{ app: {{ parse: {parse} }} }} }}"));
@@ -73,7 +71,6 @@ async fn records_of_a_file_arrive_whole_with_their_time_level_ids_and_fields() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn otlp_records_with_impossible_times_arrive_with_the_time_of_receipt() {
-    let _guard = shared().await;
     let sink = sink().await;
     let setup = e2e::gateway::Setup::default().loki("logs", sink.loki, "");
     let times = ["1772359200", "952557003472458", "11651379494838206464", "1772359200000000000000000"];

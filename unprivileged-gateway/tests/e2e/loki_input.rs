@@ -2,7 +2,6 @@
 
 use crate::log_records::{at, metadata, now_ns, received};
 use crate::remote_write_input::reload;
-use crate::shared;
 use e2e::gateway::Setup;
 use e2e::http::{self, Response};
 use e2e::load::sink;
@@ -46,7 +45,6 @@ fn raw_deflate(text: &[u8]) -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_pushes_survive_a_kill_with_their_labels_times_metadata_and_tenant() {
-    let _guard = shared().await;
     let sink = sink().await;
     let listener = free_address();
     sink.fault(Fault { status: Some(503), ..Fault::default() });
@@ -87,7 +85,6 @@ async fn acknowledged_pushes_survive_a_kill_with_their_labels_times_metadata_and
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_sender_learns_what_is_wrong_and_its_valid_entries_pass_the_stages() {
-    let _guard = shared().await;
     let sink = sink().await;
     let listener = free_address();
     let mut setup = Setup::default().loki("logs", sink.loki, "");

@@ -1,9 +1,10 @@
 #![forbid(unsafe_code)]
 //! End-to-end tests with the real gateway, with one file per feature.
 //!
-//! Each test first waits for a place in [`e2e::queue`]. `BULKHEAD_KILLS` sets the number of
-//! gateway kills, `BULKHEAD_CUTS` the interruptions between gateways, and `BULKHEAD_CHANGES` the changes of cluster
-//! membership. `BULKHEAD_PYROSCOPE_BIN` names a real backend. A test that cannot run prints `SKIP name: reason`.
+//! A scenario whose name begins with `timed_` measures time or memory, and `make test-all` also runs it alone.
+//! `BULKHEAD_KILLS` sets the number of gateway kills, `BULKHEAD_CUTS` the interruptions between gateways, and
+//! `BULKHEAD_CHANGES` the changes of cluster membership. `BULKHEAD_PYROSCOPE_BIN` names a real backend. A test that
+//! cannot run prints `SKIP name: reason`.
 
 mod alloy_migration;
 mod azure;
@@ -71,5 +72,3 @@ mod startup_errors;
 mod sync_before_ack;
 mod syslog;
 mod target_access;
-
-use e2e::queue::{shared, timed};

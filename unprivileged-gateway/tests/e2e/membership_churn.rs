@@ -4,7 +4,6 @@
 //! For measurements, run the first test with `BULKHEAD_CHANGES=100` and the second with `BULKHEAD_TARGETS=1000`.
 
 use crate::cluster::{Member, known_after, names};
-use crate::timed;
 use e2e::gateway::{Gateway, Setup};
 use e2e::prometheus::{self, Prometheus, Sample};
 use e2e::{eventually, free_address, http, now_ms, print_line, rounds};
@@ -48,9 +47,8 @@ fn misassigned(members: &[Member], targets: usize) -> (usize, usize) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn each_target_has_one_owner_through_joins_leaves_and_crashes() {
+async fn timed_each_target_has_one_owner_through_joins_leaves_and_crashes() {
     const TARGETS: usize = 1000;
-    let _guard = timed().await;
     let admin_addresses: Vec<SocketAddr> = (0..MEMBERS).map(|_| free_address()).collect();
     // Nothing listens on these ports, because only ownership is tested.
     let list: Vec<String> = (1..=TARGETS).map(|port| format!("'127.0.0.1:{port}'")).collect();
@@ -150,9 +148,8 @@ impl Tally {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn two_become_six_and_two_again_and_the_receiver_lacks_nothing() {
+async fn timed_two_become_six_and_two_again_and_the_receiver_lacks_nothing() {
     const INTERVAL: Duration = Duration::from_secs(2);
-    let _guard = timed().await;
     let Some(binary) = prometheus::binary("two_become_six_and_two_again") else { return };
     let count = rounds("BULKHEAD_TARGETS", 200) as usize;
     let options = targets::Options { count, series: 1, ..targets::Options::default() };

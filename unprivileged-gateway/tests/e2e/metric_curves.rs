@@ -1,6 +1,5 @@
 //! Tests that the metric curves of the web UI equal those of a real Prometheus that got the same samples.
 
-use crate::shared;
 use e2e::gateway::Setup;
 use e2e::prometheus::{Prometheus, binary, encoded};
 use e2e::{eventually, free_address, http, now_ms};
@@ -40,7 +39,6 @@ fn export(begin_ms: u64, worker: u64, n: u64) -> Value {
 #[ignore = "slow"]
 async fn sums_and_quantiles_of_workers_that_export_at_different_moments_equal_those_of_prometheus() {
     let Some(binary) = binary("metric curves of the web UI") else { return };
-    let _guard = shared().await;
     let at = free_address();
     let send = format!("send: {{ remote_write: {{ real: {{ url: \"http://{at}/api/v1/write\" }} }} }}");
     let setup = Setup { extra: format!("{send}\nlocal_view: {{}}\n"), ..Setup::default() };

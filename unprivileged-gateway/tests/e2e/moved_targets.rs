@@ -1,7 +1,6 @@
 //! Tests that the samples of a target stay in order when it moves between members during an outage of the backend.
 
 use crate::leave::sees_both;
-use crate::shared;
 use e2e::gateway::{Gateway, Setup};
 use e2e::load::sink;
 use e2e::{eventually, free_address, stand_in};
@@ -27,7 +26,6 @@ fn target() -> (String, Arc<AtomicU64>) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_restart_during_an_outage_sends_no_sample_out_of_order() {
-    let _guard = shared().await;
     let sink = sink().await;
     let (addresses, scrapes): (Vec<_>, Vec<_>) = (0..16).map(|_| target()).unzip();
     let scrape_each_again = || {

@@ -1,7 +1,6 @@
 //! Tests what a backend gets from containers on a plain host, from several journal sources and from Kubernetes events.
 
 use crate::log_files::setups;
-use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::sink;
 use e2e::probe::{UID, missing};
@@ -63,7 +62,6 @@ async fn a_probe_that_starts_as_root_reads_every_kind_of_root_when_it_appears() 
     if let Some(why) = missing_for_mounts() {
         return skip("roots of logs that appear late", &why);
     }
-    let _guard = shared().await;
     let sink = sink().await;
     let (setup, probe) = setups(&sink, "{ pods: {}, docker: {}, files: { app: {} } }");
     let var_log = probe.dir.join("log");
@@ -107,7 +105,6 @@ async fn containers_that_only_root_can_read_arrive_with_their_labels_and_without
     if let Some(why) = missing_for_mounts() {
         return skip("containers of Docker and Podman", &why);
     }
-    let _guard = shared().await;
     let sink = sink().await;
     let drop = "{ source_labels: [ __meta_docker_container_name ], regex: /noisy, action: drop }";
     let logs = format!("{{ docker: {{ labels: {{ hostname: box1 }}, relabel: [ {drop} ] }} }}");
@@ -191,7 +188,6 @@ pub(crate) fn write_journal(dir: &Path, entries: &[(&str, u8, &str)]) -> Option<
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_journal_source_has_its_own_filter_labels_and_parser() {
-    let _guard = shared().await;
     let sink = sink().await;
     let mut setup = Setup::default().loki("logs", sink.loki, "");
     let dir = setup.scratch.path().join("journal");
@@ -230,7 +226,6 @@ fn saved_position(api: &Api) -> Option<u64> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn events_arrive_once_although_their_reader_is_killed_and_replaced() {
-    let _guard = shared().await;
     let sink = sink().await;
     let api = Api::start(Options::default()).await.expect("start the test server");
     let member = |name: &str| {

@@ -1,6 +1,5 @@
 //! Tests the series of `send.prometheus` through a restart, a failed start, a crash and a reload.
 
-use crate::shared;
 use e2e::gateway::Setup;
 use e2e::{eventually, free_port, http, now_ms};
 use serde_json::json;
@@ -33,7 +32,6 @@ fn wait_for_page(listen: SocketAddr, expected: &[&str]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn series_survive_an_orderly_stop_and_never_go_back_to_a_saved_value() {
-    let _guard = shared().await;
     let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
     let setup = Setup { send: destination(listen, ""), ..Setup::default() };
     let gateway = setup.start();
@@ -55,7 +53,6 @@ async fn series_survive_an_orderly_stop_and_never_go_back_to_a_saved_value() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reload_removes_the_series_only_if_it_changes_their_labels() {
-    let _guard = shared().await;
     let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
     let mut setup = Setup { send: destination(listen, ""), ..Setup::default() };
     let _gateway = setup.start();

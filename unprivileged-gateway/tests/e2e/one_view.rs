@@ -1,7 +1,6 @@
 //! Tests that every figure covers both members of a cluster and the chosen time, whichever member is asked.
 
 use crate::queries::{column, expect_nodes, get, member};
-use crate::shared;
 use e2e::gateway::{Gateway, Setup};
 use e2e::{eventually, free_address, http};
 use serde_json::{Value, json};
@@ -93,7 +92,6 @@ impl Cluster {
 #[tokio::test]
 #[ignore = "slow"]
 async fn the_cause_is_found_in_the_traces_of_both_members_now_and_for_an_earlier_range() {
-    let _guard = shared().await;
     let cluster = Cluster::start();
     cluster.send_traces();
     let expected = ["front and orders fail"];
@@ -134,7 +132,6 @@ async fn the_cause_is_found_in_the_traces_of_both_members_now_and_for_an_earlier
 #[tokio::test]
 #[ignore = "slow"]
 async fn counts_and_patterns_cover_both_members_and_name_one_that_is_missing() {
-    let _guard = shared().await;
     let mut cluster = Cluster::start();
     for (member, to) in (0..).zip(&cluster.setups) {
         let line =
@@ -163,7 +160,6 @@ async fn counts_and_patterns_cover_both_members_and_name_one_that_is_missing() {
 
 #[tokio::test]
 async fn following_gets_each_line_of_each_member_once_even_if_it_is_late() {
-    let _guard = shared().await;
     let cluster = Cluster::start();
     let mut cursor = String::new();
     let mut follow = || {
@@ -184,7 +180,6 @@ async fn following_gets_each_line_of_each_member_once_even_if_it_is_late() {
 
 #[tokio::test]
 async fn a_sum_of_series_covers_both_members() {
-    let _guard = shared().await;
     let cluster = Cluster::start();
     for (to, (replica, value)) in cluster.setups.iter().zip([("one", 2), ("two", 3)]) {
         let at = format!("{}000000", cluster.start_ms + SECONDS * 1000);
@@ -207,7 +202,6 @@ async fn a_sum_of_series_covers_both_members() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn two_versions_or_two_ranges_are_compared_across_the_members() {
-    let _guard = shared().await;
     let cluster = Cluster::start();
     // Version 2 runs a statement 30 times in each request, and one member gets the spans of each version.
     for (to, version, seconds, reviews) in [(0, "1", 0..ONSET + 20, 0), (1, "2", ONSET..SECONDS, 30)] {

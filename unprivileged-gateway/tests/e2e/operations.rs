@@ -1,6 +1,5 @@
 //! Tests systemd notifications, log levels, `gateway top` and the support archive, which must contain no secret.
 
-use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::{Load, sink};
 use e2e::{binary, eventually, http};
@@ -43,7 +42,6 @@ fn under_systemd(setup: &Setup) -> (Systemd, Vec<String>) {
 
 #[tokio::test]
 async fn systemd_is_notified_of_readiness_liveness_and_shutdown() {
-    let _guard = shared().await;
     let setup = Setup::default().loki("logs", sink().await.loki, "");
     let (systemd, command) = under_systemd(&setup);
     let gateway = setup.spawn(&command);
@@ -68,7 +66,6 @@ fn gateway(setup: &Setup, words: &[&str]) -> Output {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_support_archive_lists_its_files_and_holds_no_secret_from_any_source() {
-    let _guard = shared().await;
     let sink = sink().await;
     let file = |setup: &Setup, name: &str| {
         let path = setup.scratch.path().join(name);
@@ -136,7 +133,6 @@ async fn a_support_archive_lists_its_files_and_holds_no_secret_from_any_source()
 
 #[tokio::test]
 async fn the_log_level_changes_while_it_runs() {
-    let _guard = shared().await;
     let setup = Setup::default().loki("logs", sink().await.loki, "");
     let _running = setup.start();
     let level = || http::get(setup.http, "/api/v1/log").expect("send the HTTP request").json()["level"].clone();
@@ -151,7 +147,6 @@ async fn the_log_level_changes_while_it_runs() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_gateway_delivers_while_its_output_goes_to_a_full_disk() {
-    let _guard = shared().await;
     let sink = sink().await;
     // The password in the file causes a warning at the start.
     let setup = Setup::default().loki("logs", sink.loki, "basic: { user: a, password: b }");
@@ -175,7 +170,6 @@ fn closed_pipe() -> Stdio {
 
 #[tokio::test]
 async fn an_exit_code_does_not_depend_on_whether_the_output_is_read() {
-    let _guard = shared().await;
     let invalid = Setup { extra: "unknown_key: 1\n".into(), ..Setup::default() };
     let without_storage = Setup { storage: "/dev/null/wal".into(), ..Setup::default() };
     let cases = [
@@ -213,7 +207,6 @@ fn stopped_gateway() -> Setup {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rates_are_printed_for_scripts_and_a_terminal_is_restored() {
-    let _guard = shared().await;
     let setup = Setup::default().loki("logs", sink().await.loki, "");
     let running = setup.start();
     let once = ["top", "--count", "1", "--interval", "100ms"];

@@ -2,7 +2,6 @@
 //! member without a backlog is not reported. The backlog of an ephemeral member is reported as lost.
 
 use crate::problems::{listed, wait_for_problem};
-use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::{Load, sink};
 use e2e::{eventually, free_port, http};
@@ -47,7 +46,6 @@ async fn send(to: &Setup, records: u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_backlog_is_reported_as_orphaned_until_its_member_returns() {
-    let _guard = shared().await;
     let (_sink, [stays, stopped, killed, newcomer]) = cluster(["stays", "stopped", "killed", "newcomer"]).await;
     let observer = stays.start();
     let to_stop = stopped.start();
@@ -84,7 +82,6 @@ async fn a_backlog_is_reported_as_orphaned_until_its_member_returns() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_member_that_has_handed_over_is_not_reported_by_one_that_was_down_meanwhile() {
-    let _guard = shared().await;
     let (_sink, [stays, away, leaves]) = cluster(["stays", "away", "leaves"]).await;
     let mut leaving = leaves.start();
     send(&leaves, 100).await;
@@ -110,7 +107,6 @@ async fn a_member_that_has_handed_over_is_not_reported_by_one_that_was_down_mean
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn the_backlog_of_an_ephemeral_member_is_listed_as_lost_until_its_disk_returns() {
-    let _guard = shared().await;
     let (_sink, [mut stays, mut evicted]) = cluster(["stays", "evicted"]).await;
     let key = stays.scratch.path().join("key");
     std::fs::write(&key, "k".repeat(32)).expect("write the key");

@@ -1,7 +1,6 @@
 //! Tests the translation of metrics between OTLP and series in both directions. A real Prometheus must store the series
 //! that it would have produced itself, even if the gateway is killed.
 
-use crate::shared;
 use e2e::gateway::{Gateway, Setup};
 use e2e::prometheus::{Labels, Prometheus, STALE, Sample, Stored};
 use e2e::{eventually, free_address, http, skip, tool};
@@ -62,7 +61,6 @@ fn comparable(labels: &Labels) -> Labels {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn series_that_travel_as_otlp_equal_those_that_prometheus_scrapes() {
-    let _guard = shared().await;
     let (program, target) = match prometheus_3().and_then(|program| Ok((program, tool::go_target()?))) {
         Ok(found) => found,
         Err(why) => return skip("series as OTLP in Prometheus 3", &why),
@@ -227,7 +225,6 @@ fn points(request: &[u8], name: &str, data: u32) -> Vec<(u64, u64)> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn translated_series_keep_their_start_times_through_kills_and_can_be_quarantined_and_replayed() {
-    let _guard = shared().await;
     let backend = Backend::start();
     let unasked = Backend::start();
     let extra = format!("scrape: {{ static: {{ app: {{ targets: ['{}'], interval: 1s }} }} }}\n", backend.at);
@@ -289,7 +286,6 @@ fn settled(gateway: &Gateway, kind: &str, name: &str) -> e2e::gateway::Destinati
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_first_increase_is_visible_and_a_rejected_zero_costs_no_sample() {
-    let _guard = shared().await;
     let program = match prometheus_3() {
         Ok(program) => program,
         Err(why) => return skip("zeros at start times in Prometheus 3", &why),

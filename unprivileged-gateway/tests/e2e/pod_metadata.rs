@@ -2,7 +2,6 @@
 //!
 //! The test process is the sender, so its records belong to the pod whose address is 127.0.0.1.
 
-use crate::shared;
 use e2e::gateway::{Gateway, Setup};
 use e2e::load::sink;
 use e2e::{eventually, http, now_ms};
@@ -89,7 +88,6 @@ fn objects(gateway: &Gateway) -> Option<u64> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn spans_keep_the_names_of_pods_that_are_deleted_while_the_backend_is_down() {
-    let _guard = shared().await;
     let api = Api::start(Options::default()).await.expect("start the test server");
     let sink = sink().await;
     for pod in [pod(0, "127.0.0.1"), pod(1, "10.0.0.2"), pod(2, "10.0.0.3")] {
@@ -138,7 +136,6 @@ async fn spans_keep_the_names_of_pods_that_are_deleted_while_the_backend_is_down
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lines_get_labels_from_the_pod_once_it_is_known() {
-    let _guard = shared().await;
     let api = Api::start(Options::default()).await.expect("start the test server");
     let sink = sink().await;
     let mut setup = Setup::default().loki("body", sink.loki, "");
@@ -163,7 +160,6 @@ async fn lines_get_labels_from_the_pod_once_it_is_known() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_signal_gets_its_listed_attributes_and_loki_the_listed_labels() {
-    let _guard = shared().await;
     let api = Api::start(Options::default()).await.expect("start the test server");
     let sink = sink().await;
     let system =
@@ -201,7 +197,6 @@ fn attributions(setup: &Setup, result: &str) -> Option<f64> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_that_an_ingress_passes_on_do_not_get_its_names() {
-    let _guard = shared().await;
     let api = Api::start(Options::default()).await.expect("start the test server");
     let sink = sink().await;
     let mut client = pod(1, "10.0.0.2");
@@ -232,7 +227,6 @@ async fn records_that_an_ingress_passes_on_do_not_get_its_names() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_first_line_of_a_pod_with_a_reused_address_has_its_own_names() {
-    let _guard = shared().await;
     let api = Api::start(Options::default()).await.expect("start the test server");
     let sink = sink().await;
     let mut first = pod(0, "127.0.0.1");
@@ -297,7 +291,6 @@ async fn serve_sample(at_ms: i64) -> u16 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn chosen_values_reach_every_backend_as_they_were_at_receipt() {
-    let _guard = shared().await;
     let api = Api::start(Options::default()).await.expect("start the test server");
     let sink = sink().await;
     for object in [pod(0, "127.0.0.1"), namespace("sales"), node("z1", "a")] {
@@ -366,7 +359,6 @@ async fn chosen_values_reach_every_backend_as_they_were_at_receipt() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scraped_series_follow_the_chosen_values_of_their_pod() {
-    let _guard = shared().await;
     let api = Api::start(Options::default()).await.expect("start the test server");
     let sink = sink().await;
     let mut setup = Setup::default();

@@ -1,6 +1,5 @@
 //! Tests that the data that the probe has read arrives when the probe, the sandbox and the gateway are killed.
 
-use crate::timed;
 use e2e::gateway::{Gateway, READY_MAX, Setup};
 use e2e::load::{missing_lines, pods, sink};
 use e2e::probe::{Probe, ProbeSetup, UID, missing};
@@ -89,11 +88,10 @@ impl ProbeScenario {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn kill_9_of_gateway_probe_and_sandbox_loses_no_log_byte_and_no_acknowledged_profile() {
+async fn timed_kill_9_of_gateway_probe_and_sandbox_loses_no_log_byte_and_no_acknowledged_profile() {
     if let Some(why) = missing() {
         return skip("kill -9 of gateway, probe and sandbox", &why);
     }
-    let _guard = timed().await;
     let mut fixture = ProbeScenario::build().await;
     fixture.open();
     // This loop keeps one CPU busy, so that there are stacks to sample.
@@ -150,11 +148,10 @@ async fn kill_9_of_gateway_probe_and_sandbox_loses_no_log_byte_and_no_acknowledg
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_three_processes_have_only_the_privileges_they_need() {
+async fn timed_the_three_processes_have_only_the_privileges_they_need() {
     if let Some(why) = missing() {
         return skip("privileges of gateway, probe and sandbox", &why);
     }
-    let _guard = timed().await;
     let mut fixture = ProbeScenario::build().await;
     fixture.open();
     let probe = fixture.probe_runs.as_ref().expect("the gateway should be running");
@@ -183,7 +180,6 @@ async fn the_three_processes_have_only_the_privileges_they_need() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_node_whose_probe_cannot_sample_is_listed_with_the_reason() {
-    let _guard = crate::shared().await;
     if !nix::unistd::geteuid().is_root() {
         return skip("a_node_whose_probe_cannot_sample_is_listed_with_the_reason", "the probe needs a user of its own");
     }

@@ -4,7 +4,6 @@ use crate::edge_joining::joined_edge;
 use crate::log_files::setups;
 use crate::node_logs::now_text;
 use crate::queries::{expect_nodes, get, member};
-use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::sink;
 use e2e::probe::missing;
@@ -65,7 +64,6 @@ fn write_with_mode(path: &Path, content: &str, mode: u32) {
 
 #[tokio::test]
 async fn senders_whose_tenants_are_merged_are_listed() {
-    let _guard = shared().await;
     let setup = Setup { extra: "local_view: {}\n".into(), ..Setup::default() };
     let _gateway = setup.start();
     for tenant in ["shop", "shop", "bank"] {
@@ -77,7 +75,6 @@ async fn senders_whose_tenants_are_merged_are_listed() {
 
 #[tokio::test]
 async fn a_deleted_newest_segment_is_listed_and_its_records_are_counted() {
-    let _guard = shared().await;
     let setup = Setup::default().loki("logs", Some(free_address()), "");
     let gateway = setup.start();
     let line = json!({ "resourceLogs": [{ "scopeLogs": [{ "logRecords": [{ "body": { "stringValue": "a" } }] }] }] });
@@ -101,7 +98,6 @@ async fn a_deleted_newest_segment_is_listed_and_its_records_are_counted() {
 
 #[tokio::test]
 async fn a_refused_sender_is_listed_by_the_api_and_the_commands_and_the_gateway_stays_ready() {
-    let _guard = shared().await;
     let setup = Setup { extra: "local_view: {}\n".into(), ..Setup::default() };
     let gateway = setup.start();
     assert_eq!(post(&setup, "/v1/logs", &[]), 200);
@@ -142,7 +138,6 @@ async fn a_refused_sender_is_listed_by_the_api_and_the_commands_and_the_gateway_
 
 #[tokio::test]
 async fn a_rejected_reload_is_listed_until_one_succeeds() {
-    let _guard = shared().await;
     let mut setup = Setup { extra: "local_view: {}\n".into(), ..Setup::default() };
     let _gateway = setup.start();
     let reload = |setup: &Setup| {
@@ -183,7 +178,6 @@ async fn files_that_are_not_read_are_listed_until_they_are_mended() {
     if let Some(why) = missing() {
         return skip("problems of log files", &why);
     }
-    let _guard = shared().await;
     let sink = sink().await;
     let (setup, mut probe) = setups(&sink, "{ files: { app: {}, late: {}, forgotten: {} } }");
     let [app, late] = ["app", "late"].map(|name| probe.dir.join(name));
@@ -225,7 +219,6 @@ async fn running_containers_are_compared_with_those_that_are_read() {
     if let Some(why) = missing() {
         return skip("counting containers", &why);
     }
-    let _guard = shared().await;
     let (api, sink) = (Api::start(Options::default()).await.expect("start the test server"), sink().await);
     let rule = "{ source_labels: [ __meta_kubernetes_pod_label_logs ], regex: unwanted, action: drop }";
     let (mut setup, probe) = setups(&sink, &format!("{{ pods: {{ relabel: [ {rule} ] }} }}"));
@@ -261,7 +254,6 @@ async fn running_containers_are_compared_with_those_that_are_read() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn monitors_and_targets_that_are_not_scraped_are_listed() {
-    let _guard = shared().await;
     let api = Api::start(Options::default()).await.expect("start the test server");
     let [service, slice] = generate::service(0);
     let namespace = service["metadata"]["namespace"].clone();
@@ -296,7 +288,6 @@ async fn monitors_and_targets_that_are_not_scraped_are_listed() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_member_lists_the_problems_of_the_other_members_and_of_their_edges() {
-    let _guard = shared().await;
     let first = free_address();
     let (mut asked, mut core) = (member("asked", first, first, "k"), member("core", free_address(), first, "k"));
     let (at, key) = (free_address(), core.scratch.path().join("key"));
@@ -324,7 +315,6 @@ async fn thousands_of_files_and_senders_are_two_entries_and_take_little_memory()
     if let Some(why) = missing() {
         return skip("thousands of problems", &why);
     }
-    let _guard = shared().await;
     let sink = sink().await;
     let (setup, mut probe) = setups(&sink, "{ files: { app: {} } }");
     let directory = probe.dir.join("app");
@@ -361,7 +351,6 @@ async fn thousands_of_files_and_senders_are_two_entries_and_take_little_memory()
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_sender_that_keeps_leaving_during_the_tls_handshake_is_listed() {
-    let _guard = shared().await;
     let mut setup = Setup { extra: "local_view: {}\n".into(), ..Setup::default() };
     let issued = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("make a certificate");
     let [cert, key] = ["cert.pem", "key.pem"].map(|name| setup.scratch.path().join(name));

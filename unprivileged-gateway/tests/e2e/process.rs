@@ -2,7 +2,6 @@
 //! stored, and redacted text must not reach the disk.
 
 use crate::reload::noticed;
-use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::sink;
 use e2e::{eventually, http};
@@ -186,7 +185,6 @@ fn series(setup: &Setup, name: &str) -> Vec<Value> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn drops_are_counted_and_secrets_reach_no_disk() {
-    let _guard = shared().await;
     let sink = sink().await;
     // The lines of the container have a fixed date.
     let loki = settings::Loki { reject_old_samples: false, ..settings::Loki::default() };
@@ -291,7 +289,6 @@ async fn drops_are_counted_and_secrets_reach_no_disk() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_changed_hash_key_takes_effect_automatically() {
-    let _guard = shared().await;
     let sink = sink().await;
     let mut setup = Setup::default().loki("logs", sink.loki, "");
     let key = setup.scratch.path().join("redact.key");

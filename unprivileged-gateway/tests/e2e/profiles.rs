@@ -2,7 +2,6 @@
 //! sink, or the real one that `BULKHEAD_PYROSCOPE_BIN` names.
 
 use crate::real_backends::{UP, start};
-use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::sink;
 use e2e::{eventually, free_address, free_port, http};
@@ -126,7 +125,6 @@ pub(crate) fn setup(pyroscope: SocketAddr) -> Setup {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_memory_of_a_replica_is_stored_with_its_profiles() {
-    let _guard = shared().await;
     let setup = setup(e2e::free_address());
     let probe = FakeProbe::listen(&setup);
     let gateway = setup.start();
@@ -141,7 +139,6 @@ async fn the_memory_of_a_replica_is_stored_with_its_profiles() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn windows_reach_pyroscope_through_an_outage_a_kill_and_a_refusal() {
-    let _guard = shared().await;
     let sink = sink().await;
     let setup = setup(sink.pyroscope.expect("the sink should have this listener"));
     let probe = FakeProbe::listen(&setup);
@@ -183,7 +180,6 @@ async fn windows_reach_pyroscope_through_an_outage_a_kill_and_a_refusal() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_push_of_an_sdk_survives_a_kill_and_arrives_unchanged() {
-    let _guard = shared().await;
     let sink = sink().await;
     let setup = setup(sink.pyroscope.expect("the sink should have this listener"));
     sink.fault(Fault { status: Some(503), ..Fault::default() });
@@ -229,7 +225,6 @@ analytics: {{ reporting_enabled: false }}
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_real_pyroscope_returns_every_sample() {
-    let _guard = shared().await;
     let scenario = "a_real_pyroscope_returns_every_sample";
     let at = free_address();
     let setup = setup(at);

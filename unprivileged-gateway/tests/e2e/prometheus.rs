@@ -1,6 +1,5 @@
 //! Tests that a real Prometheus has every host metric sample after an outage and a `kill -9` of either side.
 
-use crate::shared;
 use e2e::gateway::{Gateway, Setup};
 use e2e::prometheus::{self, Prometheus, encoded};
 use e2e::{eventually, free_address, http};
@@ -30,7 +29,6 @@ fn shown(setup: &Setup, name: &str, job: &str) -> Vec<(i64, f64)> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_real_prometheus_has_every_sample_after_outages_and_kills_on_both_sides() {
-    let _guard = shared().await;
     let scenario = "a_real_prometheus_has_every_sample_after_outages_and_kills_on_both_sides";
     let at = free_address();
     let extra = format!(

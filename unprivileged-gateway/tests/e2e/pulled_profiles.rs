@@ -1,6 +1,5 @@
 //! Tests that profiles pulled from a Go program with `net/http/pprof` reach Pyroscope.
 
-use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::sink;
 use e2e::{Process, eventually, free_address, http, skip};
@@ -24,7 +23,6 @@ fn program(setup: &Setup, at: SocketAddr) -> Option<Process> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn five_types_of_profiles_come_from_a_go_program_under_the_names_that_queries_use() {
-    let _guard = shared().await;
     let scenario = "five_types_of_profiles_come_from_a_go_program_under_the_names_that_queries_use";
     let sink = sink().await;
     let at = free_address();

@@ -1,7 +1,6 @@
 //! Tests that one gateway covers the members, the collectors and the edges, and names those that are missing.
 
 use crate::edge::Certificates;
-use crate::shared;
 use e2e::gateway::{Gateway, Setup};
 use e2e::{eventually, free_address, http};
 use nix::sys::signal::Signal;
@@ -72,7 +71,6 @@ pub(crate) fn expect_nodes(at: &Setup, expected: &[(&str, &str)]) {
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_member_covers_the_other_members_and_their_collectors_and_edges() {
-    let _guard = shared().await;
     let first = free_address();
     let edges_at = free_address();
     let asked = member("a", first, first, "k");
@@ -147,7 +145,6 @@ async fn a_member_covers_the_other_members_and_their_collectors_and_edges() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_killed_member_is_named_without_delay_and_one_that_has_left_is_not() {
-    let _guard = shared().await;
     let first = free_address();
     let setups = [("a", first), ("killed", free_address()), ("leaves", free_address())];
     let setups = setups.map(|(name, listen)| member(name, listen, first, "k"));
@@ -168,7 +165,6 @@ async fn a_killed_member_is_named_without_delay_and_one_that_has_left_is_not() {
 
 #[tokio::test]
 async fn members_without_a_key_do_not_query_each_other() {
-    let _guard = shared().await;
     let first = free_address();
     let setups = [member("a", first, first, ""), member("b", free_address(), first, "")];
     let _gateways = setups.each_ref().map(Setup::start);

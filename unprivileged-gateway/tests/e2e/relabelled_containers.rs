@@ -4,7 +4,6 @@ use crate::log_files::setups;
 use crate::log_records::received;
 use crate::node_logs::now_text;
 use crate::profiles::{FakeProbe, setup};
-use crate::shared;
 use e2e::load::sink;
 use e2e::probe::missing;
 use e2e::{eventually, skip};
@@ -45,7 +44,6 @@ async fn lines_get_the_labels_of_the_rules_and_dropped_ones_are_counted() {
     if let Some(why) = missing() {
         return skip("relabelled pod logs", &why);
     }
-    let _guard = shared().await;
     let (api, sink) = (api().await, sink().await);
     let (mut setup, probe) = setups(&sink, &format!("{{ pods: {{ {RULES} }} }}"));
     setup.extra += &format!("kubernetes: {{ api: '{}' }}\n", api.url());
@@ -72,7 +70,6 @@ async fn lines_get_the_labels_of_the_rules_and_dropped_ones_are_counted() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn cpu_profiles_get_the_labels_of_the_rules_and_one_of_an_unknown_pod_is_kept() {
-    let _guard = shared().await;
     let (api, sink) = (api().await, sink().await);
     let mut setup = setup(sink.pyroscope.expect("the sink should have this listener"));
     setup.extra = setup.extra.replace("cpu: { }", &format!("cpu: {{ {RULES} }}"));
@@ -106,7 +103,6 @@ async fn cpu_profiles_get_the_labels_of_the_rules_and_one_of_an_unknown_pod_is_k
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_job_of_profiles_finds_pods_by_its_rules_and_says_why_one_fails() {
-    let _guard = shared().await;
     let api = api().await;
     let mut setup = e2e::gateway::Setup::default();
     let closed = e2e::free_address();

@@ -1,7 +1,6 @@
 //! Tests configuration reloads under load. Only changed components may restart, no record may be lost, and an invalid
 //! file must change nothing.
 
-use crate::shared;
 use e2e::gateway::{Gateway, Setup};
 use e2e::http::{self, Response};
 use e2e::load::{Load, sink};
@@ -42,7 +41,6 @@ fn more_at(sink: &Sink) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 #[ignore = "slow"]
 async fn twenty_reloads_good_and_bad_lose_no_record_and_repeat_none_of_an_unchanged_destination() {
-    let _guard = shared().await;
     let steady = sink().await;
     let moving = sink().await;
     let mut setup = Setup::default().loki("steady", steady.loki, "");
@@ -122,7 +120,6 @@ async fn twenty_reloads_good_and_bad_lose_no_record_and_repeat_none_of_an_unchan
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_reload_serves_a_new_signal_and_restart_only_settings_wait_for_a_restart() {
-    let _guard = shared().await;
     let sink = sink().await;
     let setup = Setup::default().loki("logs", sink.loki, "");
     let gateway = setup.start();
@@ -146,7 +143,6 @@ async fn a_reload_serves_a_new_signal_and_restart_only_settings_wait_for_a_resta
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_address_in_use_fails_the_whole_reload() {
-    let _guard = shared().await;
     let sink = sink().await;
     let mut setup = Setup::default().loki("logs", sink.loki, "");
     let gateway = setup.start();

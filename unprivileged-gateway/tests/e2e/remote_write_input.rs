@@ -3,7 +3,6 @@
 
 use crate::edge::Certificates;
 use crate::leave::sees_both;
-use crate::shared;
 use e2e::gateway::{Gateway, Setup};
 use e2e::http::{self, Response};
 use e2e::load::sink;
@@ -106,7 +105,6 @@ fn agent_queue(to: SocketAddr, protocol: u32, way: &str) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_prometheus_agent_loses_no_sample_when_the_gateway_is_killed() {
-    let _guard = shared().await;
     let Some(prometheus) = std::env::var_os("BULKHEAD_PROMETHEUS_3").map(PathBuf::from) else {
         return skip(
             "a Prometheus agent writes into the gateway",
@@ -173,7 +171,6 @@ async fn a_prometheus_agent_loses_no_sample_when_the_gateway_is_killed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_request_that_is_repeated_after_a_kill_is_delivered_once() {
-    let _guard = shared().await;
     let sink = sink().await;
     backend_is_down(&sink);
     let (setup, at) = gateway_before(&sink);
@@ -194,7 +191,6 @@ async fn a_request_that_is_repeated_after_a_kill_is_delivered_once() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn parallel_shards_stay_in_order_over_the_edge_hop_while_its_listener_is_reloaded() {
-    let _guard = shared().await;
     let sink = sink().await;
     // A third of the requests fail, so that any request that is allowed to overtake another does.
     sink.fault(Fault { status: Some(503), ratio: Some(0.3), ..Fault::default() });
@@ -235,7 +231,6 @@ async fn parallel_shards_stay_in_order_over_the_edge_hop_while_its_listener_is_r
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_sender_that_moves_on_from_a_leaving_member_waits_for_the_hand_over() {
-    let _guard = shared().await;
     let sink = sink().await;
     backend_is_down(&sink);
     let (mut stays, new) = gateway_before(&sink);
@@ -271,7 +266,6 @@ async fn a_sender_that_moves_on_from_a_leaving_member_waits_for_the_hand_over() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reload_opens_and_closes_the_listener_and_its_series_appear_everywhere() {
-    let _guard = shared().await;
     let sink = sink().await;
     let (mut setup, at) = gateway_before(&sink);
     setup.receive.clear();

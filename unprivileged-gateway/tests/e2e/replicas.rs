@@ -4,7 +4,6 @@
 //!
 //! The pods use the same gossip port on different loopback addresses, and have no DNS names.
 
-use crate::shared;
 use e2e::gateway::{Gateway, READY_MAX, Setup};
 use e2e::load::{Load, sink};
 use e2e::{eventually, free_port, http};
@@ -97,7 +96,6 @@ fn log(of: &Setup) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_is_not_ready_until_it_has_met_a_running_one() {
-    let _guard = shared().await;
     let replicas = Replicas::new().await;
     let setups = [0, 1, 2].map(|n| replicas.setup(n, "", PATIENT));
     for n in 0..3 {
@@ -126,7 +124,6 @@ async fn a_replica_is_not_ready_until_it_has_met_a_running_one() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_only_running_replica_is_ready_at_once() {
-    let _guard = shared().await;
     let replicas = Replicas::new().await;
     let changes = [
         // The API still has the address of the pod's previous sandbox.
@@ -152,7 +149,6 @@ async fn the_only_running_replica_is_ready_at_once() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn without_the_right_to_list_pods_the_other_entries_and_the_timeout_apply() {
-    let _guard = shared().await;
     let replicas = Replicas::new().await;
     replicas.api.fault(Fault { status: Some(403), ..Fault::default() });
     let first = replicas.setup(0, "", "join_timeout: 2s");
@@ -173,7 +169,6 @@ async fn without_the_right_to_list_pods_the_other_entries_and_the_timeout_apply(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_backlog_goes_to_a_replica_that_starts_after_the_signal() {
-    let _guard = shared().await;
     // In each case only one of the two is listed, so only the other can make contact.
     for (transport, listed) in [("udp-tcp", 0), ("udp-tcp", 1), ("http", 0), ("http", 1)] {
         let replicas = Replicas::new().await;

@@ -1,7 +1,6 @@
 //! Tests requests of a few megabytes that hold millions of tiny values or reuse one long value many times. The local
 //! view, searches, exports and configuration previews must need little more memory than the request itself.
 
-use crate::shared;
 use e2e::gateway::{Gateway, Setup};
 use e2e::{binary, eventually, http};
 use serde_json::json;
@@ -68,7 +67,6 @@ fn check(what: &str, signal: &str, body: &[u8], pages: &[&str]) -> (Setup, Gatew
 #[tokio::test]
 #[ignore = "slow"]
 async fn logs_are_decoded_in_parts() {
-    let _guard = shared().await;
     let empty = |number, count| field(number, &[]).repeat(count);
     let pages = ["logs?limit=1000", "stored/logs"];
     let (setup, _gateway) = check("many records", "logs", &request(&[], &empty(2, 1_000_000)), &pages);
@@ -93,7 +91,6 @@ async fn logs_are_decoded_in_parts() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn spans_are_decoded_in_parts() {
-    let _guard = shared().await;
     let ids = |trace: u128| [field(1, &trace.to_be_bytes()), field(2, &[1; 8])].concat();
     let traces: Vec<u8> = (1..300_000).flat_map(|trace| field(2, &ids(trace))).collect();
     check("many spans", "traces", &request(&[], &traces), &["traces", "stored/spans"]);
@@ -108,7 +105,6 @@ async fn spans_are_decoded_in_parts() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn metrics_are_decoded_in_parts() {
-    let _guard = shared().await;
     let summary = [field(1, b"m"), field(11, &field(1, &field(6, &[]).repeat(VALUES)).repeat(7))].concat();
     check("many quantiles", "metrics", &request(&[], &field(2, &summary)), &["series"]);
 }
@@ -116,7 +112,6 @@ async fn metrics_are_decoded_in_parts() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_configuration_is_limited_after_its_expansion() {
-    let _guard = shared().await;
     let (setup, gateway) = start();
     let long = "x".repeat(500_000);
     let aliases = |count| format!("a: &a {long}\nb: [{}]\n", vec!["*a"; count].join(","));
@@ -148,7 +143,6 @@ async fn a_configuration_is_limited_after_its_expansion() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn odd_requests_are_refused_or_delivered_in_512_mib() {
-    let _guard = shared().await;
     let sink = e2e::load::sink().await;
     let setup = Setup { extra: "local_view: {}\n".into(), ..Setup::default() }.loki("logs", sink.loki, "");
     let capped = [vec!["prlimit".to_owned(), format!("--data={}", 512 << 20)], setup.command()].concat();

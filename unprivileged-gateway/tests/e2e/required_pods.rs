@@ -3,7 +3,6 @@
 use crate::log_files::setups;
 use crate::log_records::received;
 use crate::node_logs::now_text;
-use crate::shared;
 use e2e::gateway::{Gateway, Setup};
 use e2e::load::sink;
 use e2e::probe::missing;
@@ -60,7 +59,6 @@ async fn lines_wait_in_their_files_for_the_first_list_and_for_a_watch_that_has_d
     if let Some(why) = missing() {
         return skip("pod logs that wait for their pods", &why);
     }
-    let _guard = shared().await;
     let sink = sink().await;
     let (mut setup, probe) = setups(&sink, "{ pods: {} }");
     let listen = free_address();
@@ -96,7 +94,6 @@ async fn lines_wait_in_their_files_for_the_first_list_and_for_a_watch_that_has_d
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_sender_is_refused_until_the_api_has_said_whether_it_is_a_pod() {
-    let _guard = shared().await;
     let sink = sink().await;
     let listen = free_address();
     let setup = Setup { extra: kubernetes(listen, "") + REDACT, ..Setup::default() }.loki("logs", sink.loki, "");
@@ -115,7 +112,6 @@ async fn a_sender_is_refused_until_the_api_has_said_whether_it_is_a_pod() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn one_absent_pod_of_a_forwarder_says_nothing_about_its_next_one() {
-    let _guard = shared().await;
     let sink = sink().await;
     let listen = free_address();
     let api = Api::start(Options { listen, ..Options::default() }).await.expect("start the test server");
@@ -140,7 +136,6 @@ async fn one_absent_pod_of_a_forwarder_says_nothing_about_its_next_one() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn spans_wait_if_the_tenant_of_their_metrics_depends_on_the_pod() {
-    let _guard = shared().await;
     let extra = kubernetes(free_address(), "") + "span_metrics: {}\n";
     let by_namespace = "tenant: { from: [ namespace ], default: platform }";
     let send = format!("remote_write: {{ mimir: {{ url: 'http://{}/push', {by_namespace} }} }}", free_address());
@@ -158,7 +153,6 @@ async fn spans_wait_if_the_tenant_of_their_metrics_depends_on_the_pod() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn nothing_waits_without_such_a_rule_or_after_the_limit() {
-    let _guard = shared().await;
     let unrelated = "process: [ { name: all, signal: logs, where: { level: info }, redact: { line: x, with: y } } ]\n";
     let view = "local_view: {}\n";
     let free = Setup { extra: kubernetes(free_address(), "") + unrelated + view, ..Setup::default() };

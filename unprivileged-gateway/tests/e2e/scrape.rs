@@ -4,7 +4,6 @@
 //! Also tests a non-conforming device with unusual responses. Its series must reach two receivers and the local view,
 //! and skipped samples must be reported.
 
-use crate::{shared, timed};
 use e2e::gateway::Setup;
 use e2e::{eventually, http, print_line, rounds};
 use loadgen::sink::series::identity;
@@ -52,8 +51,7 @@ fn health(setup: &Setup) -> (usize, usize) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn targets_that_never_respond_are_down_with_their_reason_and_delay_no_other() {
-    let _guard = timed().await;
+async fn timed_targets_that_never_respond_are_down_with_their_reason_and_delay_no_other() {
     let all = rounds("BULKHEAD_TARGETS", TARGETS) as usize;
     // Three in ten targets accept a request and never respond.
     let silent_count = all * 3 / 10;
@@ -119,7 +117,6 @@ async fn targets_that_never_respond_are_down_with_their_reason_and_delay_no_othe
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_restart_scrapes_at_the_same_moments_and_ends_no_series() {
-    let _guard = shared().await;
     let one = fixture(1).await;
     let at = one.generated().next().expect("the fixture should have a target");
     let job = format!("{{ targets: [ '{at}' ], interval: 1s }}");
@@ -164,7 +161,6 @@ async fn device(page: String) -> SocketAddr {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wide_series_and_utf8_names_arrive_and_skipped_samples_are_reported() {
-    let _guard = shared().await;
     let at_ms = UNIX_EPOCH.elapsed().expect("the clock should be after 1970").as_millis();
     let labels = |count: usize| (0..count).map(|n| format!("l{n:05}=\"v\",")).collect::<String>();
     let wide = labels(300);

@@ -1,6 +1,5 @@
 //! Tests that the backends receive exactly the values that OpenTelemetry's own SDKs sent.
 
-use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::sink;
 use e2e::{eventually, skip, tool};
@@ -32,7 +31,6 @@ async fn scenario() -> SdkSetup {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_python_sdk_is_delivered_value_by_value() {
-    let _guard = shared().await;
     for protocol in ["grpc", "http"] {
         let scenario = scenario().await;
         let endpoint = match protocol {
@@ -49,7 +47,6 @@ async fn the_python_sdk_is_delivered_value_by_value() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn the_javascript_sdk_is_delivered_value_by_value() {
-    let _guard = shared().await;
     for form in ["json", "proto"] {
         let scenario = scenario().await;
         let endpoint = format!("http://{}", scenario.setup.otlp_http);

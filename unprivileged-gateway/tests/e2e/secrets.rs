@@ -2,7 +2,6 @@
 //! may appear in the API, the metrics, the process log, the WAL or a command's output, and no control character from a
 //! sender may reach a terminal.
 
-use crate::shared;
 use e2e::gateway::Setup;
 use e2e::{binary, eventually, free_address, http};
 use serde_json::json;
@@ -86,7 +85,6 @@ fn assert_no_secret(setup: &Setup) {
 #[tokio::test]
 #[ignore = "slow"]
 async fn the_credentials_of_scrape_jobs_are_shown_nowhere() {
-    let _guard = shared().await;
     let mut setup = Setup::default();
     let server = echo_server();
     let oauth2 = |path: &str| {
@@ -135,7 +133,6 @@ async fn the_credentials_of_scrape_jobs_are_shown_nowhere() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn the_credentials_of_destinations_are_shown_nowhere() {
-    let _guard = shared().await;
     let mut setup = Setup::default();
     let server = echo_server();
     let url = |address: SocketAddr| format!("http://{address}/push?t={SECRET}%2Fquery");
@@ -171,7 +168,6 @@ async fn the_credentials_of_destinations_are_shown_nowhere() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn the_control_characters_of_a_sender_reach_no_terminal() {
-    let _guard = shared().await;
     let setup = Setup { extra: "local_view: {}\n".into(), ..Setup::default() };
     let _gateway = setup.start();
     let text = "begin\u{1b}c\r\u{7f}\u{9b}\u{202e}\u{2066}end";

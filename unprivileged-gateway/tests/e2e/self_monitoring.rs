@@ -1,6 +1,5 @@
 //! Tests that the local view serves host metrics, the gateway's own metrics and spans, and OTLP metrics.
 
-use crate::shared;
 use e2e::gateway::{Gateway, Setup};
 use e2e::load::{Load, sink};
 use e2e::{eventually, http};
@@ -36,7 +35,6 @@ fn scraping() -> Setup {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn the_host_and_the_gateway_are_charted_and_a_kill_loses_no_earlier_point() {
-    let _guard = shared().await;
     let setup = scraping();
     let gateway = setup.start();
     let before = [ups(&setup, "host", 3), ups(&setup, "bulkhead", 3)];
@@ -61,7 +59,6 @@ async fn the_host_and_the_gateway_are_charted_and_a_kill_loses_no_earlier_point(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commits_and_pushes_are_traced_in_the_local_view_only() {
-    let _guard = shared().await;
     let sink = sink().await;
     let setup = scraping().loki("logs", sink.loki, "").otlp("tempo", sink.otlp_grpc, "signals: [ traces ]");
     let gateway = setup.start();
@@ -96,7 +93,6 @@ async fn commits_and_pushes_are_traced_in_the_local_view_only() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metrics_sent_as_otlp_are_charted_under_the_names_that_prometheus_gives_them() {
-    let _guard = shared().await;
     let setup = Setup { extra: "local_view: {}\n".to_owned(), ..Setup::default() };
     let gateway = setup.start();
     let now_ns = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_nanos() as u64;

@@ -1,7 +1,6 @@
 //! Tests logs and traces of eight senders in a sharded WAL whose shard count changes between starts. Destinations,
 //! counters, searches and the `wal` commands must see one WAL with every record.
 
-use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::{Load, Sent, sink};
 use e2e::{eventually, http};
@@ -43,7 +42,6 @@ fn exported(setup: &Setup) -> (u64, u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_backlog_outlives_a_kill_and_every_change_of_the_number_of_shards() {
-    let _guard = shared().await;
     let a = sink().await;
     let b = sink().await;
     for sink in &[&a, &b] {
@@ -88,7 +86,6 @@ async fn a_backlog_outlives_a_kill_and_every_change_of_the_number_of_shards() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn the_local_view_searches_and_a_replay_find_the_records_of_all_shards() {
-    let _guard = shared().await;
     let sink = sink().await;
     let mut setup = Setup::default().loki("logs", sink.loki, "").otlp("spans", sink.otlp_grpc, "signals: [traces]");
     setup.shards = 4;

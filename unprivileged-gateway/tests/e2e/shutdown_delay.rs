@@ -1,7 +1,6 @@
 //! Tests SIGTERM with `receive.otlp.shutdown_delay` while a load balancer is still sending. The gateway must report
 //! that it is not ready, respond to every request, and make its senders reconnect.
 
-use crate::shared;
 use e2e::eventually;
 use e2e::gateway::Setup;
 use e2e::load::{Load, sink};
@@ -29,7 +28,6 @@ fn post(connection: &mut BufReader<TcpStream>) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_gateway_serves_through_its_shutdown_delay_and_a_second_signal_ends_it() {
-    let _guard = shared().await;
     let sink = sink().await;
     let mut setup = Setup::default().loki("logs", sink.loki, "");
     setup.otlp_more = "shutdown_delay: 1m".to_owned();
@@ -56,7 +54,6 @@ async fn a_gateway_serves_through_its_shutdown_delay_and_a_second_signal_ends_it
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_gateway_exits_when_its_shutdown_delay_is_over() {
-    let _guard = shared().await;
     let setup = Setup { otlp_more: "shutdown_delay: 2s".into(), extra: "local_view: {}\n".into(), ..Setup::default() };
     let (status, took) = setup.start().terminate();
     assert!(status.success() && took >= Duration::from_secs(2), "{status} after {took:?}");

@@ -1,7 +1,6 @@
 //! Tests that spans and calls are each counted once in Prometheus, wherever and however they arrive.
 
 use crate::edge::Certificates;
-use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::sink;
 use e2e::prometheus::{Prometheus, binary};
@@ -63,7 +62,6 @@ pub(crate) fn reaches(prometheus: &Prometheus, expression: &str, expected: u64) 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn the_halves_of_calls_are_paired_across_members() {
-    let _guard = shared().await;
     let Some((prometheus, first)) = prometheus("the_halves_of_calls_are_paired_across_members") else { return };
     let key = first.scratch.path().join("key");
     let seed = free_address();
@@ -106,7 +104,6 @@ async fn the_halves_of_calls_are_paired_across_members() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn spans_are_counted_before_sampling_and_once_through_reloads_and_restarts() {
-    let _guard = shared().await;
     let Some((prometheus, mut setup)) = prometheus("spans_are_counted_before_sampling") else { return };
     let sections = |interval: &str| {
         format!(
@@ -147,7 +144,6 @@ async fn spans_are_counted_before_sampling_and_once_through_reloads_and_restarts
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn each_gateway_of_a_chain_counts_only_what_the_earlier_ones_have_not() {
-    let _guard = shared().await;
     let Some((prometheus, mut core)) = prometheus("each_gateway_of_a_chain_counts") else { return };
     let certificates = Certificates::new(&core);
     let addresses = [free_address(), free_address()];
@@ -179,7 +175,6 @@ async fn each_gateway_of_a_chain_counts_only_what_the_earlier_ones_have_not() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn spans_that_are_replayed_from_the_quarantine_are_not_counted_again() {
-    let _guard = shared().await;
     let Some((prometheus, setup)) = prometheus("spans_that_are_replayed_from_the_quarantine") else { return };
     let sink = sink().await;
     sink.fault(Fault { status: Some(400), ..Fault::default() });

@@ -1,6 +1,5 @@
 //! Tests that a gateway that cannot start reports the cause and exits with the documented code.
 
-use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::sink;
 use e2e::skip;
@@ -14,7 +13,6 @@ async fn setup() -> Setup {
 
 #[tokio::test]
 async fn a_directory_in_use_exits_with_74_and_names_the_holder() {
-    let _guard = shared().await;
     let holder = setup().await;
     let gateway = holder.start();
     let mut second = setup().await;
@@ -31,7 +29,6 @@ async fn a_directory_in_use_exits_with_74_and_names_the_holder() {
 
 #[tokio::test]
 async fn a_path_that_cannot_be_written_exits_with_74_and_is_named() {
-    let _guard = shared().await;
     let mut setup = setup().await;
     let file = setup.scratch.path().join("a-file");
     fs::write(&file, "in the way").expect("write the file");
@@ -43,7 +40,6 @@ async fn a_path_that_cannot_be_written_exits_with_74_and_is_named() {
 
 #[tokio::test]
 async fn storage_in_memory_is_refused_with_74() {
-    let _guard = shared().await;
     let shm = Path::new("/dev/shm");
     let mounts = fs::read_to_string("/proc/mounts").unwrap_or_default();
     if !mounts.lines().any(|l| l.split(' ').nth(1) == Some("/dev/shm") && l.contains(" tmpfs ")) {
@@ -59,7 +55,6 @@ async fn storage_in_memory_is_refused_with_74() {
 
 #[tokio::test]
 async fn a_port_in_use_exits_with_69_and_is_named() {
-    let _guard = shared().await;
     for listener in 0..3 {
         let setup = setup().await;
         let at = [setup.http, setup.grpc, setup.otlp_http][listener];
@@ -72,7 +67,6 @@ async fn a_port_in_use_exits_with_69_and_is_named() {
 
 #[tokio::test]
 async fn an_invalid_configuration_exits_with_78_and_every_error_has_its_line() {
-    let _guard = shared().await;
     let mut setup = setup().await;
     setup.extra = "memory: { budgte: 1MiB }\nlocal_view: { max: 3 parsecs }\n".into();
     let (code, reported) = setup.start_expecting_failure();

@@ -1,6 +1,5 @@
 //! Uses `strace` to test that the gateway sends each response only after it has synced the request's records.
 
-use crate::timed;
 use e2e::gateway::Setup;
 use e2e::load::{Load, sink};
 use e2e::skip;
@@ -112,10 +111,9 @@ fn traced_child(strace: u32) -> Option<u32> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_fdatasync_comes_before_the_2xx() {
-    let _guard = timed().await;
+async fn timed_the_fdatasync_comes_before_the_2xx() {
     if let Err(why) = can_trace() {
-        return skip("the_fdatasync_comes_before_the_2xx", &why);
+        return skip("timed_the_fdatasync_comes_before_the_2xx", &why);
     }
     let sink = sink().await;
     let mut setup = Setup::default().loki("logs", sink.loki, "");

@@ -2,7 +2,6 @@
 
 use crate::log_records::metadata;
 use crate::remote_write_input::reload;
-use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::sink;
 use e2e::{eventually, free_address};
@@ -51,7 +50,6 @@ fn accepted(setup: &Setup) -> u64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn messages_arrive_over_udp_and_tcp_also_across_a_reload_and_a_stop() {
-    let _guard = shared().await;
     let sink = sink().await;
     let address = free_address();
     let drop = "{ source_labels: [ __syslog_message_app_name ], regex: flood, action: drop }";
@@ -112,7 +110,6 @@ async fn messages_arrive_over_udp_and_tcp_also_across_a_reload_and_a_stop() {
 #[ignore = "slow"]
 async fn with_a_full_wal_tcp_waits_and_every_datagram_is_stored_or_counted() {
     const DATAGRAMS: u64 = 1_000;
-    let _guard = shared().await;
     let sink = sink().await;
     let address = free_address();
     sink.fault(Fault { status: Some(503), ..Fault::default() });
@@ -152,7 +149,6 @@ async fn with_a_full_wal_tcp_waits_and_every_datagram_is_stored_or_counted() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn traces_are_joined_for_each_sender_and_only_a_listed_balancer_can_name_one() {
-    let _guard = shared().await;
     let sink = sink().await;
     let listed = free_address();
     let other = free_address();

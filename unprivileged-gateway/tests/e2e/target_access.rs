@@ -1,7 +1,6 @@
 //! Tests targets, backends and the Kubernetes API behind DNS, a proxy or mutual TLS, and a target that declares the
 //! wrong format. Each must succeed or fail without affecting the others.
 
-use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::Load;
 use e2e::{eventually, http};
@@ -145,7 +144,6 @@ fn health(setup: &Setup) -> BTreeMap<String, (String, String)> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn targets_behind_names_proxies_and_certificates_respond_and_a_wrong_format_fails_alone() {
-    let _guard = shared().await;
     let options =
         targets::Options { count: 1, series: 20, scripts: vec![wrong_format()], ..targets::Options::default() };
     let fixture = Targets::start(options).await.expect("start the test server");
@@ -201,7 +199,6 @@ async fn targets_behind_names_proxies_and_certificates_respond_and_a_wrong_forma
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_otlp_backend_behind_certificates_gets_its_spans_over_grpc_and_over_http() {
-    let _guard = shared().await;
     let sink = e2e::load::sink().await;
     let authority = authority();
     let mut setup = Setup::default();
@@ -238,7 +235,6 @@ async fn an_otlp_backend_behind_certificates_gets_its_spans_over_grpc_and_over_h
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_gateway_that_starts_without_dns_scrapes_and_delivers_once_dns_is_available() {
-    let _guard = shared().await;
     let mut setup = Setup::default();
     let backend = Setup { extra: "local_view: {}\n".into(), ..Setup::default() };
     let dns = match e2e::dns::Dns::open(setup.scratch.path()).await {
@@ -284,7 +280,6 @@ fn behind_proxy(proxy: &str, command: &[String]) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn grpc_and_a_kubeconfig_use_the_proxy_of_the_environment_and_scrapes_do_not() {
-    let _guard = shared().await;
     let sink = e2e::load::sink().await;
     let authority = authority();
     let (proxy, requested) = proxy().await;
@@ -349,7 +344,6 @@ async fn grpc_and_a_kubeconfig_use_the_proxy_of_the_environment_and_scrapes_do_n
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn check_and_a_run_report_the_same_errors_without_the_password_of_the_proxy() {
-    let _guard = shared().await;
     let sink = e2e::load::sink().await;
     let (proxy, _) = proxy().await;
     let mut setup = Setup::default();

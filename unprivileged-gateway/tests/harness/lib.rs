@@ -10,7 +10,6 @@ pub mod http;
 pub mod load;
 pub mod probe;
 pub mod prometheus;
-pub mod queue;
 pub mod stand_in;
 pub mod tool;
 pub mod udp;
@@ -70,4 +69,16 @@ impl Drop for Scratch {
             eprintln!("keeping the test directory: {}", dir.keep().display());
         }
     }
+}
+
+/// Works like `assert!`, for a condition that holds only while no other scenario uses the CPUs.
+#[macro_export]
+macro_rules! assert_timely {
+    ($($arguments:tt)*) => {
+        if $crate::is_alone() {
+            assert!($($arguments)*);
+        } else {
+            $crate::skip("limits on response times", "they need an idle machine; `make test-all` checks them");
+        }
+    };
 }

@@ -5,7 +5,6 @@
 //! own files panics.
 
 use crate::{Process, free_address, http, local, tools, workspace};
-use parking_lot::Mutex;
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
@@ -13,7 +12,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
-static INSTALLING: Mutex<()> = Mutex::new(());
+/// Waits until no other test installs anything. Each test has a process of its own.
+fn lock_tools() -> fs::File {
+    fs::create_dir_all(tools()).expect("create the directory");
+    let directory = fs::File::open(tools()).expect("open the directory");
+    directory.lock().expect("lock the directory");
+    directory
+}
 
 fn senders() -> PathBuf {
     workspace().join("unprivileged-gateway/tests/senders")
@@ -44,8 +49,7 @@ fn interpreter() -> Result<PathBuf, String> {
     let venv = tools().join("venv");
     let requirements = senders().join("python/requirements.txt");
     let list = fs::read_to_string(&requirements).expect("read the requirements");
-    // Tests run concurrently, and only one may install at a time.
-    let _one = INSTALLING.lock();
+    let _one = lock_tools();
     if !installed(&venv, &list) {
         call(Command::new("python3").args(["-m", "venv", "--clear"]).arg(&venv))?;
         let pip = venv.join("bin/pip");
@@ -108,7 +112,7 @@ pub fn node_exporter() -> Result<Served, String> {
 /// Starts a target that uses client_golang and also serves native histograms over protobuf.
 pub fn go_target() -> Result<Served, String> {
     let binary = tools().join("go/target");
-    let _one = INSTALLING.lock();
+    let _one = lock_tools();
     // No stamp file is needed, because Go detects changes itself.
     let source = senders().join("go");
     call(Command::new("go").current_dir(&source).args(["mod", "download"]))?;
@@ -123,6 +127,7 @@ pub fn javascript(form: &str, endpoint: &str, count: usize) -> Result<serde_json
     let node = tools().join("node");
     let here = senders().join("js");
     let list = fs::read_to_string(here.join("package-lock.json")).expect("read the lock file");
+    let _one = lock_tools();
     fs::create_dir_all(&node).expect("create the directory");
     for file in ["package.json", "package-lock.json", "send.mjs"] {
         fs::copy(here.join(file), node.join(file)).expect("copy the sender");

@@ -23,9 +23,11 @@ const isShort = process.argv.includes('--short');
 const isSelected = (file) => !isShort || !needsBrowser(file) || file === 'page-tour.test.mjs';
 const files = (await readdir(here)).filter((file) => file.endsWith('.test.mjs') && isSelected(file)).sort();
 const run = files.filter((file) => !problem || !needsBrowser(file));
+const reporters = ['--test-reporter=spec', '--test-reporter-destination=stdout'];
+if (process.env.JUNIT) reporters.push('--test-reporter=junit', `--test-reporter-destination=${process.env.JUNIT}`);
 const { status } = spawnSync(
   process.execPath,
-  ['--test', '--test-concurrency=1', '--test-reporter=spec', ...run.map((file) => path.join(here, file))],
+  ['--test', '--test-concurrency=1', ...reporters, ...run.map((file) => path.join(here, file))],
   { stdio: 'inherit', env: { ...process.env, BULKHEAD_SHORT: isShort ? '1' : '' } },
 );
 const skipped = files.filter((file) => !run.includes(file));

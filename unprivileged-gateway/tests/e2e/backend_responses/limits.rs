@@ -1,7 +1,6 @@
 //! Tests backends that are at a limit, that deduplicate, or that have a backlog to take.
 
 use super::*;
-use crate::shared;
 use e2e::{free_address, stand_in};
 use model::edit::{all, last};
 use model::proto::loki::{entry_adapter, push_request, stream_adapter};
@@ -46,7 +45,6 @@ fn counters(count: u32) -> impl Iterator<Item = String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_limit_of_series_adds_few_requests_and_is_named() {
-    let _guard = shared().await;
     let requests = Arc::new(AtomicUsize::new(0));
     let counted = requests.clone();
     let backend = stand_in::start(move |request| {
@@ -71,7 +69,6 @@ async fn a_limit_of_series_adds_few_requests_and_is_named() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn refused_exemplars_cost_one_request_and_no_sample() {
-    let _guard = shared().await;
     let requests = Arc::new(Mutex::new(Vec::new()));
     let seen = requests.clone();
     let backend = stand_in::start(move |request| {
@@ -95,7 +92,6 @@ async fn refused_exemplars_cost_one_request_and_no_sample() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_replica_that_is_not_elected_keeps_no_backlog() {
-    let _guard = shared().await;
     let backend = stand_in::start(|request| {
         if request.contains("__replica__") {
             (202, "replicas did not match, rejecting sample: replica=b, elected=a")
@@ -116,7 +112,6 @@ async fn the_replica_that_is_not_elected_keeps_no_backlog() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_sum_without_temporality_is_quarantined_with_its_name_and_sender() {
-    let _guard = shared().await;
     let (setup, _) = before(stand_in::start(|_| (200, "")), "");
     let _gateway = setup.start();
 
@@ -138,7 +133,6 @@ fn entries(push: &[u8]) -> Vec<(Vec<u8>, String)> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn equal_lines_get_distinct_times_and_the_same_ones_after_a_crash() {
-    let _guard = shared().await;
     let pushes = Arc::new(Mutex::new(Vec::new()));
     let seen = pushes.clone();
     let backend = stand_in::start(move |request| {
@@ -165,8 +159,6 @@ async fn equal_lines_get_distinct_times_and_the_same_ones_after_a_crash() {
 #[ignore = "slow"]
 async fn new_lines_overtake_a_backlog_only_with_fresh_first_and_a_crash_loses_none() {
     const BACKLOG: u64 = 600;
-    let _guard = shared().await;
-
     for (setting, is_overtaken) in [("max_rate: 128KiB, fresh_first: 30m", true), ("max_rate: 1MiB", false)] {
         let stored = Arc::new(Mutex::new(Vec::new()));
         let is_down = Arc::new(AtomicBool::new(true));
@@ -204,7 +196,6 @@ async fn new_lines_overtake_a_backlog_only_with_fresh_first_and_a_crash_loses_no
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_full_signal_leaves_the_gateway_ready_for_the_others() {
-    let _guard = shared().await;
     let setup = Setup { storage_max: "16MiB".into(), ..Setup::default() };
     let setup = setup.loki("l", Some(free_address()), "").otlp("o", Some(free_address()), "signals: [ traces ]");
     let _gateway = setup.start();

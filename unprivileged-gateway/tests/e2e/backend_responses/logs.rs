@@ -1,7 +1,6 @@
 //! Tests delivery to a Loki that enforces its limits, including drops that it does not report.
 
 use super::*;
-use crate::shared;
 use e2e::load::sink;
 use loadgen::sink::fault::Fault;
 use loadgen::sink::settings::{Loki, Settings};
@@ -37,7 +36,6 @@ fn all_arrive_once(setup: &Setup, sink: &Sink, sender: u32, count: u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn the_lines_of_streams_beyond_the_limit_wait_and_do_not_count_as_sent() {
-    let _guard = shared().await;
     let (setup, gateway, sink) = scenario(Loki { max_global_streams_per_user: 5, ..Loki::default() }).await;
     accepted(&setup, "logs", &request("steady", &[line(STEADY, 0, 0, &[])]));
     eventually("the steady stream exists", PROMPT, || arrived(&sink, RecordKind::Loki, STEADY).0 == 1);
@@ -59,7 +57,6 @@ async fn the_lines_of_streams_beyond_the_limit_wait_and_do_not_count_as_sent() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_attribute_name_that_loki_rejects_blocks_no_other_record() {
-    let _guard = shared().await;
     let (setup, gateway, sink) = scenario(Loki::default()).await;
     let names = ["é", "日本", "ключ", "_", "__", "-", ""];
     for (seq, name) in names.iter().enumerate() {
@@ -78,7 +75,6 @@ async fn an_attribute_name_that_loki_rejects_blocks_no_other_record() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_record_that_makes_loki_fail_is_isolated_and_quarantined() {
-    let _guard = shared().await;
     let (setup, gateway, sink) = scenario(Loki::default()).await;
     let text = "no reason that a sender could know";
     let stream = "service_name=\"cursed\"".to_owned();
@@ -97,7 +93,6 @@ async fn a_record_that_makes_loki_fail_is_isolated_and_quarantined() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_request_larger_than_lokis_internal_message_limit_is_split() {
-    let _guard = shared().await;
     let (setup, gateway, sink) = scenario(unlimited()).await;
     accepted(&setup, "logs", &request("large", &lines(GOOD, 9_000, 1_000)));
     all_arrive_once(&setup, &sink, GOOD, 9_000);
@@ -108,7 +103,6 @@ async fn a_request_larger_than_lokis_internal_message_limit_is_split() {
 /// Sends a stream that exceeds its rate limit together with quiet streams. Loki's response reports only the last stream
 /// of a push.
 async fn busy_and_quiet(shard_streams: bool, more: &str) {
-    let _guard = shared().await;
     let limits =
         Loki { per_stream_rate_limit: 400 << 10, per_stream_rate_limit_burst: 300 << 10, shard_streams, ..unlimited() };
     let (setup, gateway, sink) = scenario_with(limits, more).await;
@@ -137,7 +131,6 @@ async fn busy_and_quiet(shard_streams: bool, more: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn busy_streams_that_share_a_push_lose_nothing_at_their_limit() {
-    let _guard = shared().await;
     let per_stream_rate_limit = 400 << 10;
     let per_stream_rate_limit_burst = 100 << 10;
     let limits = Loki { per_stream_rate_limit, per_stream_rate_limit_burst, shard_streams: false, ..unlimited() };
@@ -154,7 +147,6 @@ async fn busy_streams_that_share_a_push_lose_nothing_at_their_limit() {
 #[ignore = "slow"]
 async fn a_backlog_is_sent_in_full_pushes_whatever_the_number_of_streams() {
     const MIB: u64 = 1 << 20;
-    let _guard = shared().await;
     for streams in [4, 20, 1_000] {
         let limits = Loki { per_stream_rate_limit: 64 * MIB, per_stream_rate_limit_burst: 64 * MIB, ..unlimited() };
         let (setup, gateway, sink) = scenario(limits).await;
@@ -194,7 +186,6 @@ fn simple_zstd(plain: &[u8]) -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_otlp_backend_gets_the_senders_compressed_bytes_only_if_nothing_has_changed() {
-    let _guard = shared().await;
     let body = simple_zstd(&[request("good", &lines(GOOD, 1_000, 200)), request("bad", &lines(BAD, 5, 0))].concat());
     for (keys, is_unchanged, bad) in [
         ("compression: zstd", true, 5),
@@ -233,7 +224,6 @@ async fn a_stream_that_is_refused_line_by_line_loses_nothing_beside_quiet_ones()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_above_the_burst_of_the_tenant_arrives_in_parts() {
-    let _guard = shared().await;
     let limits = Loki { ingestion_rate_mb: 4.0, ingestion_burst_size_mb: 1.0, ..Loki::default() };
     let (setup, gateway, sink) = scenario(limits).await;
     accepted(&setup, "logs", &request("large", &lines(GOOD, 2_500, 1_000)));
@@ -243,7 +233,6 @@ async fn a_request_above_the_burst_of_the_tenant_arrives_in_parts() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_loki_that_accepts_no_metadata_gets_lines_without_it_or_the_failure_is_reported() {
-    let _guard = shared().await;
     let (setup, gateway, sink) = scenario(Loki { allow_structured_metadata: false, ..Loki::default() }).await;
     let records: Vec<_> = (0..40).map(|seq| line(GOOD, seq, 0, &[(6, &attribute("a", "b"))])).collect();
     accepted(&setup, "logs", &request("shop", &records));
@@ -259,7 +248,6 @@ async fn a_loki_that_accepts_no_metadata_gets_lines_without_it_or_the_failure_is
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lines_that_a_blocked_loki_drops_do_not_count_as_sent() {
-    let _guard = shared().await;
     let (setup, gateway, sink) = scenario(Loki { block_ingestion_until_s: 1 << 32, ..Loki::default() }).await;
     accepted(&setup, "logs", &request("shop", &lines(GOOD, 7, 0)));
     eventually("a push to Loki", SETTLED, || sink.report(false).discarded.get("blocked_ingestion").copied());
@@ -272,7 +260,6 @@ async fn lines_that_a_blocked_loki_drops_do_not_count_as_sent() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_the_line_that_exceeds_a_limit_is_quarantined_and_can_be_replayed() {
-    let _guard = shared().await;
     const HOUR: i64 = 3_600_000_000_000;
     let (setup, gateway, sink) =
         scenario(Loki { max_line_size: 1_024, creation_grace_period_s: 60, ..Loki::default() }).await;
@@ -309,7 +296,6 @@ async fn only_the_line_that_exceeds_a_limit_is_quarantined_and_can_be_replayed()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_line_too_far_behind_its_stream_goes_into_a_separate_stream() {
-    let _guard = shared().await;
     let (setup, gateway, sink) = scenario(Loki::default()).await;
     let old = line_at(unix_ns() - 3 * 3_600_000_000_000, BAD, 0, 0, &[]);
     accepted(&setup, "logs", &request("shop", &lines(GOOD, 5, 0)));
@@ -324,7 +310,6 @@ async fn a_line_too_far_behind_its_stream_goes_into_a_separate_stream() {
 /// Quarantining must not sync once per record. The test counts commits, so it does not depend on timing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_good_line_behind_3000_refused_ones_waits_for_few_commits() {
-    let _guard = shared().await;
     let sink = sink().await;
     let setup = Setup::default().loki("logs", sink.loki, "limits: { label_value: 30B }");
     let gateway = setup.start();
@@ -340,7 +325,6 @@ async fn a_good_line_behind_3000_refused_ones_waits_for_few_commits() {
 /// Go programs also bypass the proxy for destinations on the same machine.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_destination_on_loopback_bypasses_the_proxy_from_the_environment() {
-    let _guard = shared().await;
     let sink = sink().await;
     let setup = Setup::default().loki("logs", sink.loki, "");
     // Nothing listens on this port.

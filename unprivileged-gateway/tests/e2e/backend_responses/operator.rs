@@ -1,7 +1,6 @@
 //! Tests an operator's remedies for a failing destination: setting records aside and limiting the backlog.
 
 use super::*;
-use crate::shared;
 use e2e::load::sink;
 use loadgen::sink::fault::Fault;
 
@@ -14,7 +13,6 @@ fn run_command(setup: &Setup, words: &[&str]) -> Option<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_record_that_times_out_is_named_set_aside_and_sent_again() {
-    let _guard = shared().await;
     let sink = sink().await;
     sink.fault(Fault { stall: true, ..Fault::default() });
     // With this timeout a request is almost always in flight when the command arrives.
@@ -37,7 +35,6 @@ async fn a_record_that_times_out_is_named_set_aside_and_sent_again() {
 async fn a_dead_destination_with_a_limit_loses_its_oldest_records_and_the_healthy_one_none() {
     const REQUESTS: u32 = 64;
     const LINES: u64 = 250;
-    let _guard = shared().await;
     let main = sink().await;
     let archive = sink().await;
     archive.fault(Fault { status: Some(503), ..Fault::default() });

@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::problems::wait_for_problem;
-use crate::shared;
 use e2e::stand_in;
 
 const SERIES_LIMIT: &str = "per-user series limit of 150000 exceeded (err-mimir-max-series-per-user)";
@@ -20,7 +19,6 @@ fn before_backend(rejected: u64, text: &str) -> (Setup, Gateway) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_known_error_without_a_count_is_not_counted_as_sent() {
-    let _guard = shared().await;
     let (setup, gateway) = before_backend(0, SERIES_LIMIT);
     accepted(&setup, "logs", &request("shop", &lines(STEADY, 10, 0)));
     let problem = wait_for_problem(&setup, "records_quarantined", "otlp/o");
@@ -32,7 +30,6 @@ async fn a_known_error_without_a_count_is_not_counted_as_sent() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unknown_text_without_a_count_is_a_warning() {
-    let _guard = shared().await;
     let (setup, gateway) = before_backend(0, "this endpoint is deprecated");
     accepted(&setup, "logs", &request("shop", &lines(STEADY, 10, 0)));
     let problem = wait_for_problem(&setup, "destination_warns", "otlp/o");
@@ -43,7 +40,6 @@ async fn an_unknown_text_without_a_count_is_a_warning() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn copies_of_what_the_backend_has_take_a_hundredth_of_the_storage() {
-    let _guard = shared().await;
     let (setup, gateway) = before_backend(1, SERIES_LIMIT);
     for round in 1..=10 {
         accepted(&setup, "logs", &request("shop", &lines(STEADY, 500, 400)));

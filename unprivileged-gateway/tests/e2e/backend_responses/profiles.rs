@@ -3,7 +3,6 @@
 
 use super::*;
 use crate::profiles::{FakeProbe, setup};
-use crate::shared;
 use e2e::load::sink;
 use loadgen::sink::fault::Fault;
 
@@ -37,7 +36,6 @@ fn times(sink: &Sink, service: &str) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_profile_that_pyroscope_refuses_blocks_no_other() {
-    let _guard = shared().await;
     let sink = sink().await;
     let setup = setup(sink.pyroscope.expect("the sink should have this listener"));
     let gateway = setup.start();
@@ -56,7 +54,6 @@ async fn a_profile_that_pyroscope_refuses_blocks_no_other() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_profile_above_the_burst_blocks_no_other() {
-    let _guard = shared().await;
     let sink = sink().await;
     let setup = setup(sink.pyroscope.expect("the sink should have this listener"));
     let gateway = setup.start();
@@ -74,7 +71,6 @@ async fn a_profile_above_the_burst_blocks_no_other() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn good_profiles_of_a_refused_push_count_once() {
-    let _guard = shared().await;
     let sink = sink().await;
     let setup = setup(sink.pyroscope.expect("the sink should have this listener"));
     let probe = FakeProbe::listen(&setup);

@@ -1,7 +1,6 @@
 //! Tests responses that do not identify a record, programs whose records all fail, and a full quarantine.
 
 use super::*;
-use crate::shared;
 use e2e::load::sink;
 use loadgen::sink::fault::{Fault, InvalidResponse};
 use std::io::{Read, Write};
@@ -72,7 +71,6 @@ fn command(setup: &Setup, words: &[&str]) -> (Option<i32>, String) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_backend_that_refuses_everything_is_reported_and_waited_for() {
-    let _guard = shared().await;
     let sink = sink().await;
     let setup = every_protocol(&sink);
     let gateway = setup.start();
@@ -121,7 +119,6 @@ async fn check_finds_a_wrong_scheme_and_a_doubled_path() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_backend_that_fails_every_second_request_gets_everything() {
-    let _guard = shared().await;
     let sink = sink().await;
     sink.fault(Fault { ratio: Some(0.5), ..status(500, "one replica is broken") });
     let setup = every_protocol(&sink);
@@ -138,7 +135,6 @@ async fn a_backend_that_fails_every_second_request_gets_everything() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_program_whose_lines_all_fail_is_named_and_delays_no_other() {
-    let _guard = shared().await;
     let sink = sink().await;
     sink.fault(Fault { stream: Some("service_name=\"cart\"".into()), ..status(500, "no space left") });
     let setup = Setup::default().loki("l", sink.loki, "");
@@ -158,7 +154,6 @@ async fn a_program_whose_lines_all_fail_is_named_and_delays_no_other() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refused_record_is_quarantined_although_nothing_is_sent_after_it() {
-    let _guard = shared().await;
     let sink = sink().await;
     let setup = Setup::default().loki("l", sink.loki, "");
     let gateway = setup.start();
@@ -172,7 +167,6 @@ async fn a_refused_record_is_quarantined_although_nothing_is_sent_after_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn every_sample_of_a_backlog_that_is_too_old_can_be_replayed() {
-    let _guard = shared().await;
     let sink = sink().await;
     sink.fault(status(400, "out of order sample"));
     let setup = every_protocol(&sink);
@@ -223,7 +217,6 @@ fn flood(setup: &Setup, is_full: impl Fn() -> bool) -> u64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn with_the_rule_to_wait_a_full_quarantine_stops_the_destination_and_loses_nothing() {
-    let _guard = shared().await;
     let sink = sink().await;
     sink.fault(Fault { status: Some(400), stream: Some("service_name=\"cart\"".into()), ..Fault::default() });
     let setup =
@@ -242,7 +235,6 @@ async fn with_the_rule_to_wait_a_full_quarantine_stops_the_destination_and_loses
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn with_the_rule_to_drop_a_full_quarantine_keeps_its_records_and_stops_nothing() {
-    let _guard = shared().await;
     let sink = sink().await;
     sink.fault(Fault { status: Some(400), stream: Some("service_name=\"cart\"".into()), ..Fault::default() });
     let setup =
@@ -263,7 +255,6 @@ async fn with_the_rule_to_drop_a_full_quarantine_keeps_its_records_and_stops_not
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn the_oldest_rejected_records_give_way_and_are_counted() {
-    let _guard = shared().await;
     let sink = sink().await;
     sink.fault(Fault { status: Some(400), stream: Some("service_name=\"cart\"".into()), ..Fault::default() });
     let setup = Setup { storage_max: "32MiB".into(), ..Setup::default() }.loki("l", sink.loki, "");
@@ -286,7 +277,6 @@ async fn the_oldest_rejected_records_give_way_and_are_counted() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_backend_that_is_down_gives_up_what_the_other_has_and_gets_the_rest() {
-    let _guard = shared().await;
     let (working, failing) = (sink().await, sink().await);
     failing.fault(status(503, "down"));
     let setup = Setup { storage_max: "16MiB".into(), ..Setup::default() };
@@ -330,7 +320,6 @@ fn stale_balancer(backend: SocketAddr) -> SocketAddr {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_connection_that_only_fails_is_replaced() {
-    let _guard = shared().await;
     let sink = sink().await;
     let setup = Setup::default().loki("l", Some(stale_balancer(sink.loki.unwrap())), "");
     let _gateway = setup.start();

@@ -1,7 +1,6 @@
 //! Tests delivery to Tempo and to Loki's OTLP endpoint, with compressed responses and invalid IDs.
 
 use super::*;
-use crate::shared;
 use e2e::load::sink;
 
 const GOOD: u32 = 0x600d;
@@ -22,7 +21,6 @@ pub(super) fn good(sender: u32, seq: u64) -> Vec<u8> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn spans_arrive_once_at_a_server_that_compresses_its_responses() {
-    let _guard = shared().await;
     for compression in ["", ", compression: gzip", ", compression: zstd", ", compression: none"] {
         let sink = sink().await;
         let setup = Setup::default().otlp("tempo", sink.otlp_grpc, &format!("signals: [ traces ]{compression}"));
@@ -92,7 +90,6 @@ const TEXTS: [&str; 3] =
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn spans_with_wrong_ids_affect_no_others() {
-    let _guard = shared().await;
     let bad: Vec<_> = [(8, 8), (20, 8), (16, 4), (16, 16), (0, 8)]
         .into_iter()
         .enumerate()
@@ -119,7 +116,6 @@ async fn spans_with_wrong_ids_affect_no_others() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn log_records_that_lokis_otlp_endpoint_refuses_affect_no_others() {
-    let _guard = shared().await;
     let sink = sink().await;
     let at = sink.loki.expect("the sink should have this listener");
     let send = format!("otlp: {{ backend: {{ endpoint: \"http://{at}/otlp\", protocol: http, signals: [ logs ] }} }}");

@@ -5,7 +5,6 @@
 //! entries, and every alert must find its metrics and not fire.
 
 use super::TIMEOUT;
-use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::{Load, sink};
 use e2e::prometheus::{Prometheus, binary, encoded};
@@ -87,7 +86,6 @@ fn alerts() -> Vec<(String, String, Vec<String>)> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn alloys_dashboards_have_values_for_their_variables_and_its_alerts_do_not_fire() {
-    let _guard = shared().await;
     let Some(binary) = binary("alloys_dashboards_have_values_for_their_variables_and_its_alerts_do_not_fire") else {
         return;
     };

@@ -7,7 +7,6 @@
 mod differences;
 mod mixin;
 
-use crate::shared;
 use differences::{INTENDED, JobSeries, Verdict, compare};
 use e2e::gateway::{Gateway, Setup};
 use e2e::prometheus::{Prometheus, Stored, binary, version};
@@ -199,7 +198,6 @@ impl ComparisonSetup {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn misbehaving_targets_end_up_as_prometheus_stores_them() {
-    let _guard = shared().await;
     let scenario = "misbehaving_targets_end_up_as_prometheus_stores_them";
     let scripts = [
         "vanishing",
@@ -248,7 +246,6 @@ async fn misbehaving_targets_end_up_as_prometheus_stores_them() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn live_exporters_end_up_as_prometheus_stores_them() {
-    let _guard = shared().await;
     let scenario = "live_exporters_end_up_as_prometheus_stores_them";
     if binary(scenario).is_none() {
         return;

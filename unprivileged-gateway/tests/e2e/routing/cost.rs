@@ -4,7 +4,6 @@ use super::backend::Backend;
 use super::release::{log, members, receives, release, resource, retaining};
 use super::{PUSH, TENANT, TIMEOUT, finished, post};
 use crate::leave::sees_both;
-use crate::shared;
 use e2e::gateway::Setup;
 use e2e::probe::{ProbeSetup, missing};
 use e2e::{binary, eventually, http, skip};
@@ -53,7 +52,6 @@ pub(super) fn save(setup: &Setup, name: &str, text: &Value) -> PathBuf {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn a_generated_rule_saves_what_its_preview_said_and_a_release_undoes_it() {
-    let _guard = shared().await;
     let backend = Backend::start();
     let mut setup = retaining().loki("logs", Some(backend.address), "");
     setup.extra = "usage: { price_per_gb: 1 }\n".into();
@@ -93,7 +91,6 @@ async fn a_generated_rule_saves_what_its_preview_said_and_a_release_undoes_it() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_held_back_share_is_released_once() {
-    let _guard = shared().await;
     let [backend, other] = [(); 2].map(|()| Backend::start());
     let keys = "hold_back: { noise: { signal: logs, where: { line: '<<noise.*' }, except: 25% } }";
     let setup = retaining().loki("logs", Some(backend.address), keys).loki("other", Some(other.address), "");
@@ -112,7 +109,6 @@ async fn a_held_back_share_is_released_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rule_that_is_removed_during_an_outage_leaves_nothing_counted_as_filtered() {
-    let _guard = shared().await;
     let backend = Backend::start();
     backend.respond("-", 503);
     let keys = "hold_back: { noise: { signal: logs, where: { line: '<<noise.*' } } }";
@@ -132,7 +128,6 @@ async fn a_rule_that_is_removed_during_an_outage_leaves_nothing_counted_as_filte
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rule_that_reloads_add_and_remove_keeps_its_records_for_a_release() {
-    let _guard = shared().await;
     let backend = Backend::start();
     let mut setup = Setup { storage_max: "64MiB".into(), ..Setup::default() }.loki("logs", Some(backend.address), "");
     block_in_place(|| {
@@ -153,7 +148,6 @@ async fn a_rule_that_reloads_add_and_remove_keeps_its_records_for_a_release() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_diff_of_a_file_warns_about_a_rule_that_hides_all_errors_of_a_service() {
-    let _guard = shared().await;
     let backend = Backend::start();
     let mut setup = retaining().loki("logs", Some(backend.address), "");
     block_in_place(|| {
@@ -172,7 +166,6 @@ async fn the_diff_of_a_file_warns_about_a_rule_that_hides_all_errors_of_a_servic
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn usage_adds_up_the_members_and_names_one_that_is_missing() {
-    let _guard = shared().await;
     let backend = Backend::start();
     let [one, other] = members(&backend);
     block_in_place(|| {
@@ -210,7 +203,6 @@ fn represented(backend: &Backend, text: &str) -> (u64, usize) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn repeats_become_a_count_that_survives_a_stop_and_a_kill() {
-    let _guard = shared().await;
     let [merged, whole] = [(); 2].map(|()| Backend::start());
     let keys = "repeats: { where: { level: warn }, interval: 2s, ignore_digits: true }";
     let setup = retaining().loki("merged", Some(merged.address), keys).loki("whole", Some(whole.address), "");
@@ -251,7 +243,6 @@ async fn repeats_become_a_count_that_survives_a_stop_and_a_kill() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_lines_that_are_sent_are_merged_and_a_reload_loses_no_count() {
-    let _guard = shared().await;
     let backend = Backend::start();
     let hold_back = "hold_back: { first: { signal: logs, where: { trace_id: '0+1' } } }";
     let mut setup =
@@ -272,7 +263,6 @@ async fn only_lines_that_are_sent_are_merged_and_a_reload_loses_no_count() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lines_that_are_far_apart_are_no_repeats_and_an_open_window_is_no_backlog() {
-    let _guard = shared().await;
     let backend = Backend::start();
     let setup = retaining().loki("logs", Some(backend.address), "repeats: { interval: 1m }");
     block_in_place(|| {
@@ -286,7 +276,6 @@ async fn lines_that_are_far_apart_are_no_repeats_and_an_open_window_is_no_backlo
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_count_survives_two_changes_while_another_tenant_fails() {
-    let _guard = shared().await;
     let backend = Backend::start();
     let repeats = "repeats: { interval: 1m }";
     let mut setup = retaining().loki("logs", Some(backend.address), &format!("{TENANT}, {repeats}"));
@@ -318,7 +307,6 @@ async fn a_count_survives_two_changes_while_another_tenant_fails() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn a_rule_takes_no_line_of_another_cause() {
-    let _guard = shared().await;
     let backend = Backend::start();
     let setup = retaining().loki("logs", Some(backend.address), "");
     block_in_place(|| {
@@ -347,7 +335,6 @@ async fn the_lines_of_pods_are_counted_merged_and_held_back() {
     if let Some(why) = missing() {
         return skip("usage of pod logs", &why);
     }
-    let _guard = shared().await;
     let backend = Backend::start();
     let mut probe = ProbeSetup::default();
     probe.arguments = vec!["--no-cpu".into()];
@@ -374,7 +361,6 @@ async fn the_lines_of_pods_are_counted_merged_and_held_back() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn the_host_and_the_gateway_each_have_their_series() {
-    let _guard = shared().await;
     let mut setup = retaining();
     let send = "send: { remote_write: { mimir: { url: 'http://127.0.0.1:9/push' } } }";
     setup.extra = format!("scrape: {{ host: {{ interval: 1s }}, self: {{ interval: 1s }} }}\n{send}\n");

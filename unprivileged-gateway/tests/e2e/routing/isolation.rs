@@ -2,7 +2,6 @@
 
 use super::backend::Backend;
 use super::{PUSH, TENANT, TIMEOUT, attributes, delta, finished, logs, post, request, setup};
-use crate::shared;
 use e2e::gateway::Setup;
 use e2e::{eventually, free_address, http, now_ms};
 use serde_json::{Value, json};
@@ -23,7 +22,6 @@ fn large_request() -> Value {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn a_tenant_that_has_used_up_its_share_of_the_disk_is_refused_alone() {
-    let _guard = shared().await;
     let backend = Backend::start();
     backend.respond("red", 429);
     let tenant = "tenant: { from: [ sender_tenant ], default: rest, patience: 2s }";
@@ -48,7 +46,6 @@ async fn a_tenant_that_has_used_up_its_share_of_the_disk_is_refused_alone() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn the_tenants_of_one_request_do_not_multiply_its_labels() {
-    let _guard = shared().await;
     let backend = Backend::start();
     let setup = Setup { extra: SMALL_BUDGET.into(), ..setup(&backend, "tenant: { from: [ team ], default: rest }") };
     let record = |team: String| json!({ "body": { "stringValue": "a" }, "attributes": attributes(&[("team", &team)]) });
@@ -70,7 +67,6 @@ async fn the_tenants_of_one_request_do_not_multiply_its_labels() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn destinations_that_are_down_hold_only_their_share_of_the_budget() {
-    let _guard = shared().await;
     let nobody = Some(free_address());
     let mut setup = Setup { extra: SMALL_BUDGET.into(), ..setup(&Backend::start(), "") };
     setup = setup.loki("a", nobody, TENANT).loki("b", nobody, TENANT).loki("c", nobody, "");
@@ -89,7 +85,6 @@ async fn destinations_that_are_down_hold_only_their_share_of_the_budget() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn many_tenants_with_metric_metadata_share_a_few_connections() {
-    let _guard = shared().await;
     let backend = Backend::start();
     let send = format!("remote_write: {{ a: {{ url: 'http://{}/write', {TENANT} }} }}", backend.address);
     let setup = Setup { send, ..setup(&backend, "") };
@@ -107,7 +102,6 @@ async fn many_tenants_with_metric_metadata_share_a_few_connections() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn a_secret_file_that_hangs_blocks_neither_delivery_nor_a_reload_nor_a_stop() {
-    let _guard = shared().await;
     let backend = Backend::start();
     let mut setup = setup(&backend, "");
     let [token, kept] = ["token", "kept"].map(|name| setup.scratch.path().join(name));

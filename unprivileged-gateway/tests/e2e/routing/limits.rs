@@ -4,7 +4,6 @@ use super::backend::Backend;
 use super::release::{OTLP, SPANS, resource, trace};
 use super::{TIMEOUT, request};
 use crate::disk_full::SmallDisk;
-use crate::shared;
 use e2e::gateway::Setup;
 use e2e::{eventually, now_ms, skip};
 use serde_json::json;
@@ -46,7 +45,6 @@ fn receives_failed_spans(backend: &Backend, requests: u32) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn spans_that_are_sampled_out_use_up_neither_at_most_nor_the_storage() {
-    let _guard = shared().await;
     for (storage_max, more) in [("256MiB", ", at_most: 4MiB"), ("32MiB", "")] {
         let backend = Backend::start();
         let setup = Setup { storage_max: storage_max.into(), ..sampling(&backend, "1s", more) };
@@ -68,7 +66,6 @@ async fn spans_that_are_sampled_out_use_up_neither_at_most_nor_the_storage() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_disk_that_undecided_spans_have_filled_recovers() {
-    let _guard = shared().await;
     let backend = Backend::start();
     let mut setup = sampling(&backend, "10s", "");
     let disk = match SmallDisk::make(setup.scratch.path(), 64) {

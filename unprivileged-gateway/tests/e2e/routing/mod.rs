@@ -10,7 +10,6 @@ mod sampling;
 mod savings;
 
 use crate::edge::Certificates;
-use crate::shared;
 use backend::Backend;
 use e2e::gateway::{Destination, Gateway, Setup};
 use e2e::probe::{ProbeSetup, missing};
@@ -84,7 +83,6 @@ fn finished(gateway: &Gateway, kind: &str, name: &str, accepted: u64) -> Destina
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_tenant_of_a_sender_reaches_the_backend_of_each_signal_through_a_core() {
-    let _guard = shared().await;
     let backend = Backend::start();
     let core_address = free_address();
     let at = backend.address;
@@ -138,7 +136,6 @@ async fn the_lines_of_pods_go_to_the_destinations_that_want_them_under_their_nam
     if let Some(why) = missing() {
         return skip("routes of pod logs", &why);
     }
-    let _guard = shared().await;
     let all = Backend::start();
     let errors = Backend::start();
     let mut probe = ProbeSetup::default();
@@ -186,7 +183,6 @@ async fn the_lines_of_pods_go_to_the_destinations_that_want_them_under_their_nam
 async fn one_of_200_tenants_gets_429_and_delays_no_other_even_across_a_restart() {
     const TENANTS: usize = 200;
     let large_lines = |round: usize| if round < 4 { 12 } else { 1 };
-    let _guard = shared().await;
     let backend = Backend::start();
     let setup = setup(&backend, TENANT);
     let outage = Duration::from_secs(rounds("BULKHEAD_TENANT_OUTAGE_S", 0).into());
@@ -252,7 +248,6 @@ async fn one_of_200_tenants_gets_429_and_delays_no_other_even_across_a_restart()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn records_of_failing_and_invalid_tenants_are_quarantined_and_replayed_to_the_right_one() {
-    let _guard = shared().await;
     let backend = Backend::start();
     let mut setup = setup(&backend, "tenant: { from: [ sender_tenant, namespace ], default: rest, patience: 1s }");
     setup.extra = "local_view: {}\n".into();
@@ -280,7 +275,6 @@ async fn records_of_failing_and_invalid_tenants_are_quarantined_and_replayed_to_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_tenant_has_its_own_sum_of_deltas_across_restarts() {
-    let _guard = shared().await;
     let backend = Backend::start();
     let send = format!("remote_write: {{ a: {{ url: 'http://{}/write', {TENANT} }} }}", backend.address);
     let setup = Setup { send, ..setup(&backend, "") };
@@ -307,7 +301,6 @@ async fn each_tenant_has_its_own_sum_of_deltas_across_restarts() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_token_decides_the_tenant_and_its_quota_refuses_no_other() {
-    let _guard = shared().await;
     let backend = Backend::start();
     let mut setup = setup(&backend, TENANT);
     let tokens = setup.scratch.path().join("tokens");

@@ -5,7 +5,6 @@ use super::backend::Backend;
 use super::{PUSH, TIMEOUT, attributes, finished, post};
 use crate::edge::Certificates;
 use crate::leave::sees_both;
-use crate::shared;
 use e2e::gateway::Setup;
 use e2e::probe::{ProbeSetup, missing};
 use e2e::{eventually, free_address, free_port, http, now_ms, skip};
@@ -78,7 +77,6 @@ pub(super) fn receives(backend: &Backend, path: &str, expected: &[&str]) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn a_release_survives_an_outage_and_a_kill_and_reaches_only_its_own_team_once() {
-    let _guard = shared().await;
     let [shop, errors, archive] = [(); 3].map(|()| Backend::start());
     let team = "where: { namespace: shop, level: { not: debug } }, release_ignores: [ level ], \
         tenant: { from: [ pod ], default: rest }";
@@ -137,7 +135,6 @@ async fn a_release_survives_an_outage_and_a_kill_and_reaches_only_its_own_team_o
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn a_share_of_the_traces_is_sent_whole_and_a_release_adds_another_without_counting_it_again() {
-    let _guard = shared().await;
     let sampled = Backend::start();
     let keys = format!("{OTLP}, where: {{ trace_percent: {{ lt: 25 }} }}, release_ignores: [ trace_percent ]");
     let mut setup = retaining().otlp("tempo", Some(sampled.address), &keys);
@@ -177,7 +174,6 @@ async fn a_share_of_the_traces_is_sent_whole_and_a_release_adds_another_without_
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn what_an_edge_releases_passes_the_where_of_its_core_and_skips_its_other_core() {
-    let _guard = shared().await;
     let backend = Backend::start();
     let other_backend = Backend::start();
     let addresses = [free_address(), free_address()];
@@ -215,7 +211,6 @@ async fn pushed_lines_and_the_lines_of_pods_are_released() {
     if let Some(why) = missing() {
         return skip("releases of pod logs", &why);
     }
-    let _guard = shared().await;
     let backend = Backend::start();
     let pushes = free_address();
     let mut probe = ProbeSetup::default();
@@ -263,7 +258,6 @@ pub(super) fn members(backend: &Backend) -> [Setup; 2] {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_successor_of_a_leaving_member_delivers_its_release_and_does_not_repeat_it() {
-    let _guard = shared().await;
     let backend = Backend::start();
     let [stays, goes] = members(&backend);
     backend.respond("-", 503);
@@ -284,7 +278,6 @@ async fn the_successor_of_a_leaving_member_delivers_its_release_and_does_not_rep
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn firing_alerts_release_the_records_of_all_members() {
-    let _guard = shared().await;
     let backend = Backend::start();
     let [one, other] = members(&backend);
     let notify = |alerts: &[Value]| {

@@ -5,7 +5,6 @@ use super::release::{HOLDS_DEBUG, OTLP, SPANS, log, receives, release, resource,
 use super::{PUSH, TIMEOUT, post};
 use crate::node_logs::now_text;
 use crate::queries::{expect_nodes, get, member};
-use crate::shared;
 use e2e::gateway::Setup;
 use e2e::probe::{ProbeSetup, missing};
 use e2e::{eventually, free_address, now_ms, skip};
@@ -58,7 +57,6 @@ fn decision(at: &Setup, number: u32, ended_ms: u64) -> Value {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_cluster_sends_whole_traces_once_through_a_kill_a_late_error_and_a_member_that_leaves() {
-    let _guard = shared().await;
     let [tempo, archive] = [(); 2].map(|()| Backend::start());
     let first = free_address();
     let [a, b] = [("a", first), ("b", free_address())].map(|(name, listen)| {
@@ -108,7 +106,6 @@ async fn debug_lines_follow_their_traces_also_from_the_files_of_a_collector() {
     if let Some(why) = missing() {
         return skip("log lines that follow their traces", &why);
     }
-    let _guard = shared().await;
     let backend = Backend::start();
     let follows = format!("{HOLDS_DEBUG}, follow_traces: otlp/tempo");
     let node = || sampling(&backend, Setup::default(), &quickly()).loki("logs", Some(backend.address), &follows);
@@ -147,7 +144,6 @@ async fn debug_lines_follow_their_traces_also_from_the_files_of_a_collector() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_preview_reads_the_stored_spans_and_no_span_is_lost_when_a_reload_turns_sampling_on_or_off() {
-    let _guard = shared().await;
     let backend = Backend::start();
     let mut setup = retaining().otlp("tempo", Some(backend.address), OTLP);
     let plain = setup.otlp.clone();
@@ -181,7 +177,6 @@ async fn a_preview_reads_the_stored_spans_and_no_span_is_lost_when_a_reload_turn
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn traces_that_do_not_fit_into_the_memory_are_sent_and_counted() {
-    let _guard = shared().await;
     let backend = Backend::start();
     let setup = sampling(&backend, Setup::default(), &format!("decision_wait: 5s, max_memory: 1MiB, {POLICIES}"));
     block_in_place(|| {
@@ -197,7 +192,6 @@ async fn traces_that_do_not_fit_into_the_memory_are_sent_and_counted() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_late_span_follows_a_decision_that_no_longer_fits_into_the_memory() {
-    let _guard = shared().await;
     let backend = Backend::start();
     let setup = sampling(&backend, Setup::default(), &format!("decision_wait: 1s, max_memory: 1MiB, {POLICIES}"));
     block_in_place(|| {
@@ -213,7 +207,6 @@ async fn a_late_span_follows_a_decision_that_no_longer_fits_into_the_memory() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_conditions_of_a_destination_hold_for_the_undecided_spans_when_sampling_is_removed() {
-    let _guard = shared().await;
     let backend = Backend::start();
     let conditions = format!("{OTLP}, where: {{ status: error }}, release_ignores: [ status ]");
     let mut setup = retaining().otlp("tempo", Some(backend.address), &conditions);

@@ -6,7 +6,6 @@ use super::cost::{causes, count, json_of, save, send_lines};
 use super::release::{OTLP, SPANS, members, release, resource, retaining, trace};
 use super::{TIMEOUT, attributes, finished, post};
 use crate::leave::sees_both;
-use crate::shared;
 use e2e::gateway::Setup;
 use e2e::{eventually, http};
 use serde_json::{Value, json};
@@ -33,7 +32,6 @@ fn list<'a>(rows: &'a Value, [text, number]: [&str; 2]) -> Vec<(&'a str, u64)> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn a_rule_is_made_of_the_message_and_its_preview_lists_the_rarest_one() {
-    let _guard = shared().await;
     let backend = Backend::start();
     let setup = retaining().loki("logs", Some(backend.address), "");
     let messages = [("cache hit", 400), ("served the cart of monitor", 60), ("served the cart of bob", 5)];
@@ -69,7 +67,6 @@ async fn a_rule_is_made_of_the_message_and_its_preview_lists_the_rarest_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bytes_are_those_that_loki_gets_and_deleting_an_attribute_saves_its_share() {
-    let _guard = shared().await;
     let backend = Backend::start();
     let setup = retaining().loki("logs", Some(backend.address), "");
     let send = |round: u32| {
@@ -109,7 +106,6 @@ async fn bytes_are_those_that_loki_gets_and_deleting_an_attribute_saves_its_shar
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn usage_keeps_the_past_and_a_removed_rule_is_released_once() {
-    let _guard = shared().await;
     let [backend, later] = [(); 2].map(|()| Backend::start());
     let mut setup = retaining().loki("logs", Some(backend.address), "");
     let other_rule = "hold_back: { other: { signal: logs, where: { line: '<<order' } } }";
@@ -163,7 +159,6 @@ async fn usage_keeps_the_past_and_a_removed_rule_is_released_once() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn a_successor_that_never_had_a_rule_releases_what_it_still_holds() {
-    let _guard = shared().await;
     let backend = Backend::start();
     let [mut stays, mut goes] = members(&backend);
     stays.loki[0].2 = String::new();
@@ -194,7 +189,6 @@ async fn a_successor_that_never_had_a_rule_releases_what_it_still_holds() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn a_preview_counts_the_spans_that_would_lose_their_parent() {
-    let _guard = shared().await;
     let backend = Backend::start();
     let setup = retaining().otlp("tempo", Some(backend.address), OTLP);
 

@@ -17,12 +17,7 @@ use std::io::Write;
 /// Prints why a test, or a part of it, does not run. `make test` then does not count that test as passed, and CI
 /// fails unless `.ci/allowed-skips.toml` lists the name.
 pub fn skip(name: &str, reason: &str) {
-    print_line(&format!("SKIP {name}: {} [in {}]", reason.replace('\n', " "), test_name()));
-}
-
-/// Returns the name of the running test, which libtest gives to its thread.
-pub fn test_name() -> String {
-    std::thread::current().name().unwrap_or_default().to_owned()
+    print_line(&format!("SKIP {name}: {}", reason.replace('\n', " ")));
 }
 
 /// Prints a line that bypasses libtest's capture, so it is visible without --nocapture.
