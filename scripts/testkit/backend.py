@@ -1,4 +1,4 @@
-"""A backend for Loki pushes, remote write and OTLP that keeps what it gets. It is also a scrape target."""
+"""A backend for Loki pushes, remote write, OTLP and Pyroscope that keeps what it gets. It is also a scrape target."""
 
 import gzip
 import struct
@@ -8,7 +8,7 @@ from functools import cached_property
 
 from .loki_push import Entry, read_push
 from .net import HttpServer, Json, Request, Response
-from .wire import fields, read_text, unsnappy
+from .wire import fields, read_text, read_varint, unsnappy
 
 # These maps name the fields of a message that are messages themselves.
 Schema = Mapping[int, "Schema"]
@@ -59,37 +59,46 @@ class Record:
 
 @dataclass
 class Series:
+    """One sample. `time` is the Unix time in milliseconds."""
+
     tenant: str | None
     labels: dict[str, str]
     value: float
+    time: int
 
 
-@dataclass
+@dataclass(frozen=True)
 class Push:
     """Gzip is removed from `body`, and snappy is not."""
 
     path: str
     tenant: str | None
     body: bytes
+    is_snappy: bool
 
     @cached_property
     def plain(self) -> bytes:
-        return unsnappy(self.body) if is_snappy(self.path) else self.body
+        return unsnappy(self.body) if self.is_snappy else self.body
 
-
-def is_snappy(path: str) -> bool:
-    return path.endswith(("/push", "/write"))
+    def series(self) -> Iterator[Series]:
+        for series in fields(self.plain, 1):
+            labels = {read_text(label, 1): read_text(label, 2) for label in fields(series, 1)}
+            for sample in fields(series, 2):
+                (value,) = struct.unpack("<d", next(fields(sample, 1), bytes(8)))
+                yield Series(self.tenant, labels, value, read_varint(next(fields(sample, 2), b"\0"), 0)[0])
 
 
 class Backend(HttpServer):
     """A path of Loki ends with `/push`, and one of remote write with `/write`.
 
     `entries` has the lines of all paths. `send` is the section of a gateway's configuration that delivers lines here.
+    While `refusal` is set, it is the response to every push, and nothing is kept.
     """
 
     def __init__(self) -> None:
         self.pushes: list[Push] = []
         self.entries: list[Entry] = []
+        self.refusal: Response | None = None
         super().__init__(self.respond)
         self.url = f"http://{self.address}"
         self.send: Json = {"loki": {"mock": {"url": f"{self.url}/loki/api/v1/push"}}}
@@ -99,13 +108,20 @@ class Backend(HttpServer):
             path, _, query = request.path.partition("?")
             labels = f'path="{path}",query="{"&".join(sorted(query.split("&")))}",team="theirs",colour="red"'
             return Response(200, f"doors_open{{{labels}}} 3\ndoors_shut 4\n".encode())
+        if refusal := self.refusal:
+            return refusal
+
+        encoding = request.headers["Content-Encoding"]
+        is_snappy = encoding == "snappy" or request.path.endswith(("/push", "/write"))
         # The body is incomplete if its sender was killed.
         if len(request.body) == int(request.headers["Content-Length"]):
-            body = gzip.decompress(request.body) if request.headers["Content-Encoding"] == "gzip" else request.body
-            self.pushes.append(Push(request.path, request.headers[TENANT_HEADER], body))
+            body = gzip.decompress(request.body) if encoding == "gzip" else request.body
+            self.pushes.append(Push(request.path, request.headers[TENANT_HEADER], body, is_snappy))
             if request.path.endswith("/push"):
                 self.entries += list(read_push(body))
-        return Response(204) if is_snappy(request.path) else Response(200, content_type="application/x-protobuf")
+
+        content_type = "application/proto" if "/push.v1." in request.path else "application/x-protobuf"
+        return Response(204) if is_snappy else Response(200, content_type=content_type)
 
     def bodies(self, path: str) -> Iterator[tuple[str | None, bytes]]:
         """Yields the tenant and the body of each request for a path."""
@@ -122,13 +138,7 @@ class Backend(HttpServer):
         return [(tenant, entry) for tenant, body in self.bodies(path) for entry in read_push(body)]
 
     def series(self, path: str) -> list[Series]:
-        found = []
-        for tenant, body in self.bodies(path):
-            for series in fields(unsnappy(body), 1):
-                labels = {read_text(label, 1): read_text(label, 2) for label in fields(series, 1)}
-                values = (struct.unpack("<d", next(fields(sample, 1), bytes(8)))[0] for sample in fields(series, 2))
-                found += [Series(tenant, labels, value) for value in values]
-        return found
+        return [one for push in list(self.pushes) if push.path == path for one in push.series()]
 
     def records(self, path: str) -> list[Record]:
         return [

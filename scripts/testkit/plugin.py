@@ -1,11 +1,13 @@
 """The fixtures of all Python tests. pyproject.toml loads this module as a plugin of pytest."""
 
 import os
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
+
+LOG_END_BYTES = 1000
 
 
 @pytest.fixture(scope="session")
@@ -26,3 +28,16 @@ def directory() -> Iterator[Path]:
     with TemporaryDirectory(prefix="bulkhead-test-", dir="/var/tmp") as path:
         os.chmod(path, 0o755)
         yield Path(path)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
+    """Adds the ends of the logs in a test's `directory` to its failure."""
+    try:
+        yield
+    except Exception as failure:
+        if isinstance(path := getattr(item, "funcargs", {}).get("directory"), Path):
+            for log in sorted([*path.glob("*.log"), *path.glob("*/*.log")]):
+                if log.is_file() and (end := log.read_bytes()[-LOG_END_BYTES:]):
+                    failure.add_note(f"-- the end of {log}:\n{end.decode(errors='replace').rstrip()}")
+        raise
