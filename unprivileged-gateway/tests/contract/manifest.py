@@ -4,10 +4,12 @@ import json
 from collections.abc import Collection, Iterator
 from urllib.parse import urlencode
 
-from backends import Backends, find_ids
-from testkit.checks import Failed, expect, expect_equal, wait_equal, wait_for
+from testkit.backend import Backend
+from testkit.checks import Failed, expect, expect_equal, wait_for
 from testkit.net import Json
 from testkit.programs import Gateway
+
+from .ids import find_ids, has_text, name_of, received, wait_delivered
 
 # A page is smaller than most results, so that the searches have to follow their cursors.
 PAGE_SIZE = 15
@@ -16,23 +18,19 @@ MAX_PAGES = 100
 RELEASE_BACKEND = "loki"
 
 
-def wait_delivered(backends: Backends, name: str, ids: Collection[str]) -> None:
-    wait_equal(f"no record to be missing at {name}", lambda: sorted(ids - backends.received(name).keys()), [])
-
-
-def expect_held_back(backends: Backends, name: str, ids: Collection[str]) -> None:
-    early = sorted(ids & backends.received(name).keys())
+def expect_held_back(backend: Backend, name: str, ids: Collection[str]) -> None:
+    early = sorted(ids & received(backend, name).keys())
     expect(not early, f"{name} received {len(early)} records before they were requested, such as {early[:3]}")
 
 
-def check_quarantine(gateway: Gateway, backends: Backends, quarantined: dict[str, list[str]]) -> None:
+def check_quarantine(gateway: Gateway, backend: Backend, quarantined: dict[str, list[str]]) -> None:
     listed = gateway.get("/api/v1/wal/quarantine").json()["records"]
     expect_equal("the number of quarantined records", listed, sum(map(len, quarantined.values())))
     for name, ids in quarantined.items():
-        expect_held_back(backends, name, ids)
+        expect_held_back(backend, name, ids)
     gateway.post("/api/v1/wal/quarantine/replay")
     for name, ids in quarantined.items():
-        wait_delivered(backends, name, ids)
+        wait_delivered(backend, name, ids)
 
 
 def search(gateway: Gateway, query: str) -> Iterator[str]:
@@ -50,30 +48,30 @@ def search(gateway: Gateway, query: str) -> Iterator[str]:
     raise Failed(f"the search {query} has more than {MAX_PAGES} pages")
 
 
-def check_release(gateway: Gateway, backends: Backends, trace: str, ids: list[str]) -> None:
+def check_release(gateway: Gateway, backend: Backend, trace: str, ids: list[str]) -> None:
     """`ids` is empty if the earlier gateway has already released the trace."""
 
     def finished_release() -> Json:
         result = gateway.post(f"/api/v1/release?trace_id={trace}").json()
         return None if result["is_running"] else result
 
-    expect_held_back(backends, RELEASE_BACKEND, ids)
+    expect_held_back(backend, RELEASE_BACKEND, ids)
     released = wait_for(f"the release of the trace {trace}", finished_release)["logs"]
     # The number is smaller if the request had to be repeated.
     expect(released <= len(ids), f"the trace {trace} released {released} lines instead of {len(ids)}")
-    wait_delivered(backends, RELEASE_BACKEND, ids)
+    wait_delivered(backend, RELEASE_BACKEND, ids)
 
 
-def check_stored(gateway: Gateway, backends: Backends, manifest: Json) -> None:
+def check_stored(gateway: Gateway, backend: Backend, manifest: Json) -> None:
     """Waits for the backlogs, and then requests the records that the gateway does not send by itself."""
     for name, ids in manifest["waiting"].items():
-        wait_delivered(backends, name, ids)
+        wait_delivered(backend, name, ids)
     if "quarantined" in manifest:
-        check_quarantine(gateway, backends, manifest["quarantined"])
+        check_quarantine(gateway, backend, manifest["quarantined"])
     for query, ids in manifest.get("found", {}).items():
         expect_equal(f"the result of the search {query}", sorted(search(gateway, query)), sorted(ids))
     for trace, ids in manifest.get("releases", {}).items():
-        check_release(gateway, backends, trace, ids)
+        check_release(gateway, backend, trace, ids)
 
 
 def allowed_counts(manifest: Json, name: str) -> dict[str, float]:
@@ -90,15 +88,15 @@ def allowed_counts(manifest: Json, name: str) -> dict[str, float]:
     return allowed | {id: 2 if id.startswith("id-scrapes") else 1 for id in due}
 
 
-def check_received(backends: Backends, manifest: Json) -> None:
+def check_received(backend: Backend, manifest: Json) -> None:
     """Checks everything that has arrived. The gateways must have exited, so that nothing more can arrive."""
-    for name in backends.names():
+    for name in sorted(set(map(name_of, backend.pushes))):
         allowed = allowed_counts(manifest, name)
-        received = backends.received(name)
-        foreign = sorted(received.keys() - allowed.keys())
+        counts = received(backend, name)
+        foreign = sorted(counts.keys() - allowed.keys())
         expect(not foreign, f"{name} received {len(foreign)} records that belong elsewhere, such as {foreign[:3]}")
-        repeated = [id for id, count in received.items() if count > allowed[id]]
+        repeated = [id for id, count in counts.items() if count > allowed[id]]
         expect(not repeated, f"{name} received {len(repeated)} records too often, such as {repeated[:3]}")
     for name, texts in manifest.get("texts", {}).items():
-        missing = [text for text in texts if not backends.has_text(name, text)]
+        missing = [text for text in texts if not has_text(backend, name, text)]
         expect(not missing, f"{name} did not receive the texts {missing}")

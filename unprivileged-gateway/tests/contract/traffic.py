@@ -9,10 +9,12 @@ from http.client import HTTPException
 from itertools import count
 from typing import Self
 
-from backends import Backends
-from testkit.checks import expect, wait_equal, wait_for
+from testkit.backend import Backend
+from testkit.checks import expect, wait_for
 from testkit.net import JSON_TYPE, Json, fetch
 from testkit.programs import Gateway
+
+from .ids import wait_delivered
 
 SIGNALS = ("logs", "traces", "metrics")
 # Each period has one request of each signal.
@@ -42,13 +44,6 @@ def otlp_request(signal: str, service: str, ids: list[str], fields: Json) -> Jso
     points = [{"timeUnixNano": now, "asDouble": 1, **attributes({"id": id}), **fields} for id in ids]
     gauge = {"name": "numbered", "gauge": {"dataPoints": points}}
     return {"resourceMetrics": [{**resource, "scopeMetrics": [{"metrics": [gauge]}]}]}
-
-
-def wait_delivered(backends: Backends, name: str, ids: list[str]) -> None:
-    def missing() -> list[str]:
-        return sorted(ids - backends.received(name).keys())
-
-    wait_equal(f"no record to be missing at {name}", missing, [], DELIVERY_SECONDS)
 
 
 class Traffic:
@@ -85,11 +80,11 @@ class Traffic:
             lambda: all(len(self.acknowledged[signal]) >= goal for signal, goal in goals.items()),
         )
 
-    def wait_delivered(self, backends: Backends) -> None:
+    def wait_delivered(self, backend: Backend) -> None:
         """Waits for the records that have been acknowledged so far."""
         for signal, ids in {signal: ids.copy() for signal, ids in self.acknowledged.items()}.items():
             expect(ids, f"{self.service} has acknowledged no {signal}")
-            wait_delivered(backends, signal, ids)
+            wait_delivered(backend, signal, ids, DELIVERY_SECONDS)
 
     def stop(self) -> None:
         self.stopped.set()

@@ -9,20 +9,26 @@ from contextlib import ExitStack
 from datetime import datetime
 from pathlib import Path
 
-from backends import Backends
-from manifest import check_received, check_stored
-from testkit.checks import Skipped, expect, expect_equal, wait_equal
+import pytest
+from testkit.backend import Backend
+from testkit.checks import expect, expect_equal, wait_equal
 from testkit.net import Json, free_address
 from testkit.process import Process, certificate, output
 from testkit.programs import Gateway
 
+from .manifest import check_received, check_stored
+
 PROBE_USER = 62474
 # Unreadable positions cause only a warning, which names the probe's state directory.
 LOGGED_ERROR = r".*(?:ERROR|panicked|cannot be read|WARN.*probe-state).*"
+ARCHIVES = [
+    pytest.param(manifests.with_name(f"{name}.tar.zst"), manifest, id=f"{manifests.parents[1].name}-{name}")
+    for manifests in sorted(Path(__file__).parent.glob("*/storage/manifest.json"))
+    for name, manifest in json.loads(manifests.read_text()).items()
+]
 
 
 def unpack(archive: Path, manifest: Json, directory: Path) -> None:
-    directory.mkdir()
     output("tar", "--zstd", "-xf", archive, "-C", directory)
     if "road" in manifest:
         certificate(directory, "ca")
@@ -30,11 +36,11 @@ def unpack(archive: Path, manifest: Json, directory: Path) -> None:
         certificate(directory, "edge", "ca")
 
 
-def fill_in(manifest: Json, directory: Path, backends: Backends) -> Json:
+def fill_in(manifest: Json, directory: Path, backend: Backend) -> Json:
     """Replaces the placeholders, and the addresses of the recording, whose ports may be in use now."""
     text = json.dumps(manifest)
     values = {address: free_address() for address in re.findall(r"127\.0\.0\.1:[1-9]\d*", text)}
-    values |= {"{folder}": str(directory), "{backends}": backends.address, "{receive}": free_address()}
+    values |= {"{folder}": str(directory), "{backends}": backend.address, "{receive}": free_address()}
     pattern = "|".join(map(re.escape, values))
     return json.loads(re.sub(pattern, lambda match: values[match[0]], text))
 
@@ -45,7 +51,7 @@ def clock_wrapper(manifest: Json) -> list[str]:
         return []
     library = os.environ.get("BULKHEAD_LIBFAKETIME")
     if not library:
-        raise Skipped("BULKHEAD_LIBFAKETIME is not set; `make test-slow` unpacks Debian's libfaketime")
+        pytest.skip("BULKHEAD_LIBFAKETIME is not set; `make test-slow` unpacks Debian's libfaketime")
     offset = datetime.fromisoformat(manifest["clock"]).timestamp() - time.time()
     return ["env", f"LD_PRELOAD={library}", f"FAKETIME={offset:+.0f}", "FAKETIME_DONT_FAKE_MONOTONIC=1"]
 
@@ -81,26 +87,27 @@ def check_log(process: Process) -> None:
     expect(not errors, f"{process.name} has logged errors: {errors[:3]}")
 
 
-def check_archive(archive: Path, manifest: Json, bin_dir: Path, directory: Path) -> None:
+@pytest.mark.parametrize(("archive", "manifest"), ARCHIVES)
+def test_stored_records_are_delivered(archive: Path, manifest: Json, bin_dir: Path, directory: Path) -> None:
     if "probe" in manifest and os.geteuid():
-        raise Skipped("the probe needs root")
+        pytest.skip("the probe needs root")
     wrapper = clock_wrapper(manifest)
     unpack(archive, manifest, directory)
     probes: list[Process] = []
     gateways: list[Gateway] = []
     with ExitStack() as stack:
-        backends = stack.enter_context(Backends())
-        manifest = fill_in(manifest, directory, backends)
+        backend = stack.enter_context(Backend())
+        manifest = fill_in(manifest, directory, backend)
         if "probe" in manifest:
             probes.append(stack.enter_context(start_probe(bin_dir / "probe", directory, manifest["probe"])))
             manifest["waiting"]["loki"] += append_lines(directory / "files/0.log")
         for name, config in manifest["configurations"].items():
             gateway = Gateway(bin_dir / "gateway", directory / f"{name}-logs", **{"receive": None, **config})
             gateways.append(stack.enter_context(gateway).start(*wrapper).wait_ready())
-        check_stored(gateways[-1], backends, manifest)
+        check_stored(gateways[-1], backend, manifest)
         # An edge is listed after its core, and has to drain first.
         for gateway in reversed(gateways):
             drain_and_stop(gateway)
-    check_received(backends, manifest)
+    check_received(backend, manifest)
     for process in [*probes, *gateways]:
         check_log(process)

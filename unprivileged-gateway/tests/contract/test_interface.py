@@ -95,7 +95,7 @@ def is_named(entry: str, pattern: str) -> bool:
     return fnmatchcase(entry, re.sub(r"[?[]", r"[\g<0>]", pattern))
 
 
-def check_interface() -> str:
+def test_no_entry_of_the_last_release_is_gone() -> None:
     commit = release_commit()
     gone: list[str] = []
     total = 0
@@ -109,4 +109,4 @@ def check_interface() -> str:
     expect(not unnamed, "\n    ".join(["restore these entries of the last release, or add them to REMOVED:", *unnamed]))
     unused = [pattern for pattern in REMOVED if not any(is_named(entry, pattern) for entry in gone)]
     expect(not unused, f"REMOVED names entries that are not gone: {unused}")
-    return f"{total} entries, of which {len(gone)} are gone on purpose"
+    print(f"{total} entries, of which {len(gone)} are gone on purpose")

@@ -1,26 +1,26 @@
 """Replaces the programs of the last release with the current ones, one at a time and under load. See README.md."""
 
-import argparse
 import json
 import os
 import re
 import secrets
 import signal
-import sys
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Collection, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from itertools import count, product
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
-from backends import Backends, find_ids
-from storage import check_log
-from testkit.checks import Failed, Skipped, Test, expect, expect_equal, run_tests, wait_equal, wait_for
-from testkit.net import Json, free_address
+import pytest
+from testkit.backend import Backend
+from testkit.checks import expect, expect_equal, wait_equal, wait_for
+from testkit.net import Json, Response, free_address
 from testkit.process import output, run
 from testkit.programs import Gateway, Probe
-from traffic import SIGNALS, Traffic, attributes, wait_delivered
+
+from .ids import find_ids, has_text, received, wait_delivered
+from .test_storage import check_log
+from .traffic import DELIVERY_SECONDS, SIGNALS, Traffic, attributes
 
 DEBUG, SPAN_ERROR = 5, {"code": 2}
 PLANTED_PROBLEM = "probe_disconnected"
@@ -32,13 +32,15 @@ class Rig:
 
     def __init__(self, old: Path, new: Path, directory: Path, stack: ExitStack) -> None:
         self.old, self.new, self.directory, self.stack = old, new, directory, stack
-        self.backends = stack.enter_context(Backends())
+        self.backend = stack.enter_context(Backend())
+        # This one gets the traces that tail sampling keeps, and has no outages.
+        self.sampled = stack.enter_context(Backend())
         self.absent_probe = {"socket": directory / "absent.sock"}
         self.gateways: list[Gateway] = []
         self.traffic: dict[Gateway, Traffic] = {}
 
     def destinations(self) -> Json:
-        url = f"http://{self.backends.address}"
+        url = self.backend.url
         return {
             "loki": {"logs": {"url": f"{url}/logs/loki/api/v1/push"}},
             "otlp": {"traces": {"endpoint": f"{url}/traces", "protocol": "http", "signals": ["traces"]}},
@@ -66,9 +68,9 @@ class Rig:
 
     @contextmanager
     def outage(self) -> Iterator[None]:
-        self.backends.refusals = dict.fromkeys(SIGNALS, 503)
+        self.backend.refusal = Response(503)
         yield
-        self.backends.refusals = {}
+        self.backend.refusal = None
 
     def wait_for_backlog(self, gateway: Gateway) -> None:
         """Waits for a backlog of each signal, while the gateway's destinations are down."""
@@ -83,9 +85,9 @@ class Rig:
 
     def wait_delivered(self) -> None:
         for traffic in self.traffic.values():
-            traffic.wait_delivered(self.backends)
+            traffic.wait_delivered(self.backend)
 
-    def finish(self) -> str:
+    def finish(self) -> None:
         """Checks that every acknowledged record has arrived exactly once, and that no gateway has logged an error."""
         for traffic in self.traffic.values():
             traffic.wait_for_more()
@@ -97,9 +99,19 @@ class Rig:
             check_log(gateway)
 
         for name in SIGNALS:
-            repeated = [id for id, times in self.backends.received(name).items() if times > 1]
+            repeated = [id for id, times in received(self.backend, name).items() if times > 1]
             expect(not repeated, f"{name} received {len(repeated)} records twice, such as {repeated[:3]}")
-        return f"{sum(len(self.backends.received(name)) for name in SIGNALS)} records"
+        print(f"{sum(len(received(self.backend, name)) for name in SIGNALS)} records")
+
+
+@pytest.fixture
+def rig(bin_dir: Path, directory: Path) -> Iterator[Rig]:
+    if not (path := os.environ.get("BULKHEAD_RELEASE_BIN_DIR")):
+        pytest.skip("BULKHEAD_RELEASE_BIN_DIR is not set; `make test-all STEP=upgrade` builds the last release")
+    old, new = Path(path).resolve(), bin_dir.resolve()
+    assert old != new, "BULKHEAD_RELEASE_BIN_DIR and BULKHEAD_BIN_DIR are the same directory"
+    with ExitStack() as stack:
+        yield Rig(old, new, directory, stack)
 
 
 def version_of(gateway: Gateway) -> Path:
@@ -210,8 +222,8 @@ def check_tail_sampling(rig: Rig, members: list[Gateway]) -> None:
         trace = secrets.token_hex(16)
         ids += rig.traffic[failing].send("traces", traceId=trace, status=SPAN_ERROR)
         ids += [rig.traffic[other].send("traces", traceId=trace)[0] for other in members if other is not failing]
-    wait_delivered(rig.backends, "sampled", ids)
-    expect_equal("the healthy spans that were kept", healthy & rig.backends.received("sampled").keys(), set())
+    wait_delivered(rig.sampled, "sampled", ids, DELIVERY_SECONDS)
+    expect_equal("the healthy spans that were kept", healthy & received(rig.sampled, "sampled").keys(), set())
 
 
 def check_mixed_cluster(rig: Rig, members: list[Gateway]) -> None:
@@ -247,11 +259,11 @@ def hand_over(rig: Rig, leaver: Gateway, members: list[Gateway]) -> None:
     wait_for_members(rig, members)
 
 
-def upgrade_cluster(rig: Rig) -> None:
+def test_a_cluster_is_upgraded_one_member_at_a_time(rig: Rig) -> None:
     key = rig.directory / "cluster.key"
     key.write_text(secrets.token_hex(32))
     send = rig.destinations()
-    sampled = {"endpoint": f"http://{rig.backends.address}/sampled", "tail_sampling": KEEP_ERRORS}
+    sampled = {"endpoint": f"{rig.sampled.url}/sampled", "tail_sampling": KEEP_ERRORS}
     send["otlp"]["sampled"] = send["otlp"]["traces"] | sampled
     addresses = {name: free_address() for name in ("alder", "birch", "cedar")}
     cluster = {"join": list(addresses.values()), "key_file": key, "hand_over_port": 0}
@@ -273,6 +285,7 @@ def upgrade_cluster(rig: Rig) -> None:
             rig.start_as_new(replaced)
         check_mixed_cluster(rig, members)
         hand_over(rig, leaver, members)
+    rig.finish()
 
 
 def join_edge(rig: Rig, core: Gateway, name: str, version: Path, **settings: Json) -> Gateway:
@@ -305,7 +318,7 @@ def check_core(rig: Rig, core: Gateway, edges: list[Gateway]) -> None:
     check_commands(rig, core, names, kept)
     expect_equal("the debug lines on the core", found_ids(core, "logs", [], q=" OR ".join(kept), scope="node"), [])
     for edge in edges:
-        expect(rig.backends.has_text("logs", f'edge="site-{edge.name}"'), f"no line has the label of {edge.name}")
+        expect(has_text(rig.backend, "logs", f'edge="site-{edge.name}"'), f"no line has the label of {edge.name}")
 
 
 def replace_on_link(rig: Rig, replaced: Gateway, core: Gateway, edges: list[Gateway]) -> None:
@@ -325,7 +338,8 @@ def replace_on_link(rig: Rig, replaced: Gateway, core: Gateway, edges: list[Gate
         rig.start_as_new(replaced)
 
 
-def upgrade_link(rig: Rig, is_core_first: bool) -> None:
+@pytest.mark.parametrize("is_core_first", [True, False], ids=["core-first", "edge-first"])
+def test_a_core_and_its_edges_are_upgraded(rig: Rig, is_core_first: bool) -> None:
     address = free_address()
     listener = {"listen": address, "listen_tcp": address, "join": {}, "name_label": "edge"}
     core = rig.gateway("core", rig.old, receive={"edge": listener}, send=rig.destinations()).start().wait_ready()
@@ -340,12 +354,12 @@ def upgrade_link(rig: Rig, is_core_first: bool) -> None:
 
     replace_on_link(rig, second, core, edges)
     check_core(rig, core, edges)
+    rig.finish()
 
 
-def upgrade_node(rig: Rig) -> None:
-    """Replaces the gateway and then the probe. Lines are also written while each of them is down."""
-    if os.geteuid():
-        raise Skipped("the probe needs root")
+@pytest.mark.skipif(os.geteuid() != 0, reason="the probe needs root")
+def test_a_gateway_and_then_its_probe_are_upgraded(rig: Rig) -> None:
+    """Lines are also written while each of them is down."""
     files = rig.directory / "files"
     (files / "pods").mkdir(parents=True)
     numbers = count()
@@ -363,7 +377,7 @@ def upgrade_node(rig: Rig) -> None:
     def check_lines_arrive() -> None:
         write_lines()
         wait_for("the probe to connect", lambda: probe.expect_running() and probe_state()["connected"])
-        wait_delivered(rig.backends, "logs", written)
+        wait_delivered(rig.backend, "logs", written, DELIVERY_SECONDS)
         wait_for("the probe's status", lambda: probe_state()["status"])
 
     write_lines()
@@ -390,43 +404,4 @@ def upgrade_node(rig: Rig) -> None:
     probe.start()
     check_lines_arrive()
     check_log(probe)
-
-
-SCENARIOS: dict[str, Callable[[Rig], None]] = {
-    "upgrade-cluster": upgrade_cluster,
-    "upgrade-core-first": partial(upgrade_link, is_core_first=True),
-    "upgrade-edge-first": partial(upgrade_link, is_core_first=False),
-    "upgrade-probe": upgrade_node,
-}
-
-
-def run_scenario(scenario: Callable[[Rig], None], old: Path, new: Path) -> str:
-    with TemporaryDirectory(prefix="bulkhead-upgrade-", dir="/var/tmp") as directory, ExitStack() as stack:
-        rig = Rig(old, new, Path(directory), stack)
-        try:
-            scenario(rig)
-            return rig.finish()
-        except (Failed, OSError) as error:
-            logs = sorted(rig.directory.glob("**/*.log"))
-            ends = [
-                f"{log.relative_to(directory)}: {line}" for log in logs for line in log.read_text().splitlines()[-5:]
-            ]
-            raise Failed("\n    ".join([str(error), *ends])) from error
-
-
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("new", type=Path, help="directory of the current gateway and probe")
-    parser.add_argument("old", type=Path, help="directory of the gateway and probe of the last release")
-    parser.add_argument("pattern", nargs="?", default="", help="run only the tests that match this regular expression")
-    options = parser.parse_args()
-    old, new = options.old.resolve(), options.new.resolve()
-    if old == new:
-        parser.error("the two directories are the same")
-
-    tests: dict[str, Test] = {name: partial(run_scenario, test, old, new) for name, test in SCENARIOS.items()}
-    return run_tests({name: test for name, test in tests.items() if re.search(options.pattern, name)}, jobs=2)
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+    rig.finish()
