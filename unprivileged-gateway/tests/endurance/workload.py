@@ -7,11 +7,12 @@ import time
 from collections import Counter
 from pathlib import Path
 
-from machine import SECOND, Clock
 from testkit.checks import wait_for
 from testkit.net import Json, request
 from testkit.programs import Gateway
 from testkit.wire import blob, double, fixed64, text, uint
+
+from .machine import SECOND, Clock
 
 SHOP = {"service": "shop"}
 STAGES: list[Json] = [
