@@ -1,14 +1,7 @@
-"""Generates docs/reference/commands.md from the help texts of the gateway and the probe.
+"""Generates docs/reference/commands.md from the help texts of the gateway and the probe."""
 
-Usage: python3 -B unprivileged-gateway/tests/manual/commands.py BIN_DIR [--check]
-
-With --check it writes nothing, prints the differences, and exits with 1 if the file is out of date.
-"""
-
-import difflib
 import re
 import subprocess
-import sys
 import textwrap
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -100,29 +93,3 @@ def render(bin_dir: Path) -> str:
         *(part for command in commands for part in section(command, shared, firsts[options(command)])),
     ]
     return "\n\n".join(parts) + "\n"
-
-
-def difference(bin_dir: Path) -> str:
-    """Returns a diff from docs/reference/commands.md to the current help, which is empty if the file is up to date."""
-    old, new = PAGE.read_text().splitlines(True), render(bin_dir).splitlines(True)
-    return "".join(difflib.unified_diff(old, new, "docs/reference/commands.md", "the programs' help", n=1))
-
-
-def write(bin_dir: Path) -> None:
-    PAGE.write_text(render(bin_dir))
-
-
-def main() -> int:
-    match sys.argv[1:]:
-        case [bin_dir, "--check"]:
-            diff = difference(Path(bin_dir))
-            print(diff, end="")
-            return 1 if diff else 0
-        case [bin_dir] if not bin_dir.startswith("-"):
-            write(Path(bin_dir))
-            return 0
-    sys.exit(__doc__)
-
-
-if __name__ == "__main__":
-    sys.exit(main())

@@ -9,14 +9,14 @@ import re
 import select
 import shlex
 import subprocess
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Self
 
-from output import matches
-from page import Command, File, Step
 from testkit.checks import Failed, wait_for
+
+from .output import matches
+from .page import Command, File, Step, steps
 
 # Only a failing test waits this long.
 TIMEOUT_SECONDS = float(os.environ.get("BULKHEAD_MANUAL_SECONDS", "120"))
@@ -33,17 +33,6 @@ def has_namespaces() -> bool:
         return subprocess.run([*NAMESPACES, *LOGIN, "true"], capture_output=True, check=False).returncode == 0
     except FileNotFoundError:
         return False
-
-
-@contextmanager
-def with_logs(home: Path) -> Iterator[None]:
-    """Adds the ends of the logs in a directory to a failure."""
-    try:
-        yield
-    except Failed as failure:
-        logs = [*home.glob("*.log"), *home.glob("*/*.log")]
-        tails = [f"\n-- the end of {log.relative_to(home)}:\n{log.read_text(errors='replace')[-1000:]}" for log in logs]
-        raise Failed(f"{failure}{''.join(tails)}") from None
 
 
 class Shell:
@@ -116,3 +105,10 @@ class Shell:
                 self.run(text)
             case Command(text, documented):
                 self.wait_for(text, lambda real: matches(text, documented, real), documented)
+
+    def follow_page(self, text: str) -> None:
+        found = list(steps(text))
+        if not any(isinstance(step, Command) and step.output for step in found):
+            raise Failed("there is no command with output to compare")
+        for step in found:
+            self.follow(step)

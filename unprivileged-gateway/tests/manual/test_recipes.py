@@ -1,4 +1,4 @@
-"""Runs the recipes that send to third-party backends, with `loadgen sink` in their place.
+"""Follows the recipes, and runs those that send to third-party backends with `loadgen sink` in their place.
 
 A recipe's files stay as they are. Flags replace the backends' addresses, and turn off CPU profiles and the journal,
 which would read the machine that runs the test.
@@ -9,15 +9,13 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 from uuid import uuid4
 
-from page import File
-from shell import Shell
+import pytest
 from testkit.net import metric_sum
 
-CONTROL = "127.0.0.1:9999"
-SINK = (
-    "loadgen sink --loki 127.0.0.1:3100 --remote-write 127.0.0.1:9090 --otlp-grpc 127.0.0.1:14317"
-    f" --otlp-http 127.0.0.1:14318 --control {CONTROL} --keep 1000 > sink.log 2>&1 &"
-)
+from .page import DOCS, File, sections
+from .shell import Shell
+from .sink import CONTROL, SINK, expect_line, expect_records
+
 LOKI = "http://127.0.0.1:3100/loki/api/v1/push"
 PROMETHEUS = "http://127.0.0.1:9090/api/v1/write"
 
@@ -34,22 +32,6 @@ def start_probe(shell: Shell, flags: str = "") -> None:
     shell.run("mkdir -p /run/bulkhead /var/lib/bulkhead-probe /var/log/pods")
     paths = "--socket /run/bulkhead/probe.sock --state /var/lib/bulkhead-probe --log-root /var/log/pods"
     shell.run(f"probe run --no-cpu {paths} {flags} 2> probe.log &")
-
-
-def expect_line(shell: Shell, *parts: str) -> None:
-    """Waits until the sink has a record whose text and labels contain all parts."""
-
-    def has_record(output: str) -> bool:
-        return any(all(part in str(record) for part in parts) for record in json.loads(output))
-
-    shell.wait_for(f"curl -sS {CONTROL}/recent", has_record, f"a record with {parts}")
-
-
-def expect_records(shell: Shell, *protocols: str) -> None:
-    def has_records(output: str) -> bool:
-        return all(json.loads(output)["doors"].get(protocol, {}).get("records") for protocol in protocols)
-
-    shell.wait_for(f"curl -sS {CONTROL}/report", has_records, f"records for each of {protocols}")
 
 
 def one_machine(shell: Shell) -> None:
@@ -108,3 +90,12 @@ DELIVERY_CHECKS: dict[str, Callable[[Shell], None]] = {
     "Grafana Cloud": grafana_cloud,
     "Two Loki tenants": two_tenants,
 }
+RECIPES = sections((DOCS / "guides/recipes.md").read_text())
+
+
+# A renamed recipe leaves its delivery check without text, which then fails.
+@pytest.mark.parametrize("title", list(dict.fromkeys([*RECIPES, *DELIVERY_CHECKS])))
+def test_a_recipe_works(shell: Shell, title: str) -> None:
+    shell.follow_page(RECIPES[title])
+    if check_delivery := DELIVERY_CHECKS.get(title):
+        check_delivery(shell)

@@ -6,15 +6,16 @@ used: nix/tests and vm-tests cover its units, its firewall and its credentials.
 
 import json
 import subprocess
-import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 
-from backends import SINK, expect_line
-from page import BLOCK, DOCS, Command, File, sections, steps
-from shell import Shell, with_logs
-from testkit.checks import Skipped, expect
+import pytest
+from testkit.checks import expect
 from testkit.net import Json
+
+from .page import BLOCK, DOCS, Command, File, sections, steps
+from .shell import Shell
+from .sink import SINK, expect_line
 
 ADDRESSES = {"node1": "10.0.0.11", "node2": "10.0.0.12", "node3": "10.0.0.13"}
 # Each machine has backends of its own.
@@ -47,7 +48,7 @@ def gateway_options(module: str) -> Json:
     """Evaluates a NixOS module that uses nothing of nixpkgs, and returns `services.bulkhead.gateway`."""
     installed = subprocess.run([DOCS.parent / "nix/tests/install.sh"], text=True, capture_output=True, check=False)
     if installed.returncode:
-        raise Skipped(f"Nix cannot be installed: {installed.stderr[-200:]}")
+        pytest.skip(f"Nix cannot be installed: {installed.stderr[-200:]}")
 
     nix = [installed.stdout.strip(), "--extra-experimental-features", "nix-command", "--store", "dummy://"]
     result = subprocess.run([*nix, "eval", "--json", "--expr", module], text=True, capture_output=True, check=False)
@@ -55,13 +56,13 @@ def gateway_options(module: str) -> Json:
     return json.loads(result.stdout)["services"]["bulkhead"]["gateway"]
 
 
-def boot(stack: ExitStack, work: Path, bin_dir: Path) -> list[Shell]:
+def boot(stack: ExitStack, work: Path, programs: list[Path]) -> list[Shell]:
     pipe = subprocess.PIPE
     command = ["unshare", "--map-root-user", "--net", "sh", "-c", NETWORK]
     network = stack.enter_context(subprocess.Popen(command, stdin=pipe, stdout=pipe))
     assert network.stdout
     if not network.stdout.readline():
-        raise Skipped("a bridge cannot be created")
+        pytest.skip("a bridge cannot be created")
 
     (work / "hosts").write_text(HOSTS)
     enter = ["nsenter", f"--target={network.pid}", "--user", "--net", "--preserve-credentials"]
@@ -71,7 +72,7 @@ def boot(stack: ExitStack, work: Path, bin_dir: Path) -> list[Shell]:
     for name, address in ADDRESSES.items():
         (work / name).mkdir()
         launcher = [*enter, *namespaces, "sh", "-c", BOOT, "boot", name, address, str(work / "hosts")]
-        machines.append(stack.enter_context(Shell(work / name, [bin_dir], launcher)))
+        machines.append(stack.enter_context(Shell(work / name, programs, launcher)))
     return machines
 
 
@@ -117,12 +118,10 @@ def follow_steps(parts: dict[str, str], options: Json, machines: list[Shell]) ->
     node1.follow(search)
 
 
-def follow_guide(bin_dir: Path) -> None:
+def test_the_guide_for_a_cluster_on_nixos_works(programs: list[Path], directory: Path) -> None:
     parts = sections(sections((DOCS / "guides/nix.md").read_text())["A cluster on NixOS"], level=3)
     _, (_, module) = BLOCK.findall(parts["2. Configure the machines"])
     options = gateway_options(module)
 
-    with tempfile.TemporaryDirectory(prefix="bulkhead-manual-", dir="/var/tmp") as work, ExitStack() as stack:
-        machines = boot(stack, Path(work), bin_dir)
-        with with_logs(Path(work)):
-            follow_steps(parts, options, machines)
+    with ExitStack() as stack:
+        follow_steps(parts, options, boot(stack, directory, programs))
