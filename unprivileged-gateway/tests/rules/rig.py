@@ -1,6 +1,7 @@
 """A gateway with a probe and every listener, and a backend that keeps all that it is sent."""
 
 import json
+import os
 import socket
 import time
 from collections.abc import Iterator
@@ -19,6 +20,10 @@ SENDER_TENANT = "acme"
 SENDER = {TENANT_HEADER: SENDER_TENANT}
 HASH_KEY = Path(__file__).with_name("hash.key")
 HASHED = {"with": "hash", "key_file": str(HASH_KEY)}
+LABEL_LIMIT = b"entry for stream '{}' has 16 label names; limit 15"
+OUTAGE, REJECTION = Response(503, LABEL_LIMIT), Response(400, LABEL_LIMIT)
+# The seeds of each random test. The default gives each parser of test_leaks.py one.
+SEEDS = range(int(os.environ.get("BULKHEAD_RULE_SEEDS", "3")))
 Labels = dict[str, str]
 
 
@@ -47,9 +52,11 @@ class Rig(Backend):
         if sent.path == "/metrics":
             return Response(200, self.page.encode())
         accepted = super().respond(sent)
-        if sent.path.startswith("/rejects"):
-            return Response(400, b"entry for stream '{}' has 16 label names; limit 15")
-        return accepted
+        return REJECTION if sent.path.startswith("/rejects") else accepted
+
+    def destinations(self) -> Json:
+        otlp = {"endpoint": f"{self.url}/", "protocol": "http", "signals": ["logs", "traces"]}
+        return self.send | {"otlp": {"mock": otlp}, "remote_write": {"mock": {"url": f"{self.url}/write"}}}
 
     @contextmanager
     def running(self, parse: Json, **sections: Json) -> Iterator[Gateway]:

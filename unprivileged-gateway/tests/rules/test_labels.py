@@ -9,10 +9,12 @@ import time
 from collections import Counter
 from pathlib import Path
 
-from rig import Labels, Rig, any_value, attributes
+import pytest
 from testkit.checks import expect, expect_equal, wait_for
 from testkit.net import Json
 from testkit.programs import Gateway
+
+from .rig import SEEDS, Labels, Rig, any_value, attributes
 
 START = {"namespace": "shop", "pod": "web-1", "stream": "stderr"}
 NAMES = [*START, "team", "channel"]
@@ -101,7 +103,8 @@ def send(rig: Rig, container: str) -> None:
     rig.send_otlp("logs", resource, record)
 
 
-def check_labels(bin_dir: Path, directory: Path, seed: int) -> str:
+@pytest.mark.parametrize("seed", SEEDS)
+def test_every_source_gets_the_same_labels(rig: Rig, seed: int) -> None:
     rng = random.Random(seed)
     cases = KNOWN_CASES + [[random_stage(rng) for _ in range(rng.randint(1, 4))] for _ in range(RANDOM_CASES)]
     process = []
@@ -112,7 +115,7 @@ def check_labels(bin_dir: Path, directory: Path, seed: int) -> str:
             where = {"line": f"^c{number} "} if by_line else {"container": f"c{number}"}
             process.append({"name": f"c{number}-{at}", "signal": "logs", "where": where, **stage})
 
-    with Rig(bin_dir, directory) as rig, rig.running("off", process=process, send=rig.send) as gateway:
+    with rig.running("off", process=process, send=rig.send) as gateway:
         for number in range(len(cases)):
             send(rig, f"c{number}")
 
@@ -131,32 +134,31 @@ def check_labels(bin_dir: Path, directory: Path, seed: int) -> str:
             if found != model(stages):
                 wrong.append(f"{source}: {stages} gives {found}, not {model(stages)}")
     expect_equal(f"the first of {len(wrong)} wrong results", wrong[:8], [])
-    return f"{len(cases)} lists of stages"
+    print(f"{len(cases)} lists of stages")
 
 
-def check_layers(bin_dir: Path, directory: Path) -> None:
+def test_stages_keep_the_other_layer(rig: Rig) -> None:
     """A stage that writes an attribute of the record does not remove one of the resource."""
     rules = [{"source_labels": ["k8s_pod_name"], "target_label": "pod"}, {"action": "labeldrop", "regex": "k8s_.*"}]
     process = [
         {"name": "rename", "signal": "logs", "rename": {"svc": "service.name"}},
         {"name": "short", "signal": "logs", "relabel": rules},
     ]
-    with Rig(bin_dir, directory) as rig, rig.running("off", process=process, send=rig.send):
+    with rig.running("off", process=process, send=rig.send):
         record = {"body": any_value("line"), "attributes": attributes({"svc": "other"})}
         rig.send_otlp("logs", {"service.name": "cart", "k8s.pod.name": "web-1"}, record)
         wait_for("the line", lambda: rig.entries)
     expect_equal("the labels", [rig.entries[0].labels.get(name) for name in ("service_name", "pod")], ["cart", "web-1"])
 
 
-def check_own_series(bin_dir: Path, directory: Path) -> None:
+def test_the_own_series_get_their_labels(rig: Rig) -> None:
     scrape = {"self": {"interval": "1s", "labels": {"namespace": "telemetry"}}}
-    with Rig(bin_dir, directory) as rig:
-        with rig.running("off", scrape=scrape, send={"remote_write": {"mock": {"url": f"{rig.url}/write"}}}):
-            wait_for("a scrape", lambda: any(one.labels["__name__"] == "up" for one in rig.series("/write")))
+    with rig.running("off", scrape=scrape, send={"remote_write": {"mock": {"url": f"{rig.url}/write"}}}):
+        wait_for("a scrape", lambda: any(one.labels["__name__"] == "up" for one in rig.series("/write")))
     expect_equal("the namespaces", {one.labels.get("namespace") for one in rig.series("/write")}, {"telemetry"})
 
 
-def check_warnings(bin_dir: Path, directory: Path) -> None:
+def test_check_warns_about_labels_of_otlp(bin_dir: Path, directory: Path) -> None:
     """`gateway check` names the stages whose change OTLP cannot take."""
     process = [
         {"name": "derived", "signal": ["metrics", "traces"], "set": {"job": "shop"}},
@@ -167,13 +169,12 @@ def check_warnings(bin_dir: Path, directory: Path) -> None:
     expect_equal("the warnings", re.findall(r"warning: stage `(\w+)`", result.stdout + result.stderr), ["derived"])
 
 
-def check_sampled_histograms(bin_dir: Path, directory: Path) -> None:
+def test_sample_keeps_histograms_whole(rig: Rig) -> None:
     parts = ['_bucket{le="1",', '_bucket{le="2",', '_bucket{le="+Inf",', "_sum{", "_count{", '{quantile="0.5",']
     process = [{"name": "half", "signal": "metrics", "where": {"name": "wait.*"}, "sample": "50%"}]
-    with Rig(bin_dir, directory) as rig:
-        rig.page = "".join(f'wait{part}id="{number}"}} 1\n' for number in range(40) for part in parts) + "last 1\n"
-        with rig.running("off", process=process, send={"remote_write": {"mock": {"url": f"{rig.url}/write"}}}):
-            wait_for("a scrape", lambda: any(one.labels["__name__"] == "last" for one in rig.series("/write")))
+    rig.page = "".join(f'wait{part}id="{number}"}} 1\n' for number in range(40) for part in parts) + "last 1\n"
+    with rig.running("off", process=process, send={"remote_write": {"mock": {"url": f"{rig.url}/write"}}}):
+        wait_for("a scrape", lambda: any(one.labels["__name__"] == "last" for one in rig.series("/write")))
     distinct = {str(one.labels): one.labels["id"] for one in rig.series("/write") if "id" in one.labels}
     counts = Counter(distinct.values())
     expect(5 < len(counts) < 35, f"{len(counts)} of 40 histograms have arrived")

@@ -7,9 +7,11 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from rig import HASHED, Rig, any_value, attributes
+import pytest
 from testkit.checks import expect, expect_equal, wait_for
 from testkit.net import Json
+
+from .rig import HASHED, SEEDS, Rig, any_value, attributes
 
 RECORDS = 400
 # Every secret begins with this.
@@ -103,30 +105,29 @@ class Planter:
         self.rng.choice(senders)()
 
 
-def places_with_secrets(bin_dir: Path, directory: Path, action: Json, is_anywhere: bool, seed: int) -> dict[str, str]:
+def places_with_secrets(rig: Rig, action: Json, is_anywhere: bool, seed: int) -> dict[str, str]:
     """Returns the files and requests that hold a secret, each with the text around it."""
     rng = random.Random(seed)
     parse = PARSERS[seed % len(PARSERS)]
     stages = [{"name": "fields", "signal": "logs", "where": {"source": "otlp|loki|syslog/.*"}, "parse": parse}]
     stages += [{"name": signal, "signal": signal, **action} for signal in ("logs", "traces", "metrics") if action]
     planters = [Planter(rng, number, is_anywhere) for number in range(RECORDS)]
-    with Rig(bin_dir, directory) as rig:
-        otlp = {"endpoint": f"{rig.url}/all", "protocol": "http", "series": True}
-        send = {
-            "otlp": {"all": otlp | {"signals": ["logs", "traces", "metrics"]}},
-            "loki": {name: {"url": f"{rig.url}/{name}/push"} for name in ("loki", "rejects")},
-            "remote_write": {"main": {"url": f"{rig.url}/write"}},
-        }
-        span_metrics = {"interval": "1s", "dimensions": ["password", "note"], "event_dimensions": ["user"]}
-        with rig.running(parse, process=stages, send=send, span_metrics=span_metrics, local_view={}) as gateway:
-            for planter in planters:
-                planter.send(rig)
-            wait_for("all records", lambda: all(rig.tenants_of(planter.marker, "/all") for planter in planters))
-            wait_for("span metrics", lambda: rig.tenants_of("traces_span_metrics_calls", "/write"))
-            wait_for("the quarantine", gateway.quarantine)
-            written = {"the status": gateway.get("/api/v1/status").body, "/metrics": gateway.get("/metrics").body}
-            files = [path for name in ("data", "gateway") for path in (directory / name).rglob("*")]
-            written |= {str(path.relative_to(directory)): content(path) for path in files if path.suffix != ".yaml"}
+    otlp = {"endpoint": f"{rig.url}/all", "protocol": "http", "series": True}
+    send = {
+        "otlp": {"all": otlp | {"signals": ["logs", "traces", "metrics"]}},
+        "loki": {name: {"url": f"{rig.url}/{name}/push"} for name in ("loki", "rejects")},
+        "remote_write": {"main": {"url": f"{rig.url}/write"}},
+    }
+    span_metrics = {"interval": "1s", "dimensions": ["password", "note"], "event_dimensions": ["user"]}
+    with rig.running(parse, process=stages, send=send, span_metrics=span_metrics, local_view={}) as gateway:
+        for planter in planters:
+            planter.send(rig)
+        wait_for("all records", lambda: all(rig.tenants_of(planter.marker, "/all") for planter in planters))
+        wait_for("span metrics", lambda: rig.tenants_of("traces_span_metrics_calls", "/write"))
+        wait_for("the quarantine", gateway.quarantine)
+        written = {"the status": gateway.get("/api/v1/status").body, "/metrics": gateway.get("/metrics").body}
+        files = [path for name in ("data", "gateway") for path in (rig.directory / name).rglob("*")]
+        written |= {str(path.relative_to(rig.directory)): content(path) for path in files if path.suffix != ".yaml"}
     written |= {f"request {number} to {one.path}": one.plain for number, one in enumerate(rig.pushes)}
     found = {
         name: re.search(rb"(?s).{0,60}" + SECRET.encode(), data)
@@ -144,14 +145,15 @@ def content(path: Path) -> bytes:
         return b""
 
 
-def check_rule(bin_dir: Path, directory: Path, name: str, seed: int) -> None:
-    action, is_anywhere = RULES[name]
-    found = places_with_secrets(bin_dir, directory, action, is_anywhere, seed)
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize(("action", "is_anywhere"), RULES.values(), ids=list(RULES))
+def test_secrets_are_hidden(rig: Rig, action: Json, is_anywhere: bool, seed: int) -> None:
+    found = places_with_secrets(rig, action, is_anywhere, seed)
     expect_equal(f"the secrets with seed {seed}", list(found.items())[:4], [])
 
 
-def check_search(bin_dir: Path, directory: Path) -> None:
-    """Without a rule, the search must find secrets in each kind of place."""
-    names = " ".join(places_with_secrets(bin_dir, directory, {}, is_anywhere=True, seed=1))
+def test_secrets_are_found_without_a_rule(rig: Rig) -> None:
+    """This proves that the search would see a secret in each kind of place."""
+    names = " ".join(places_with_secrets(rig, {}, is_anywhere=True, seed=1))
     for place in ("data/logs", "data/traces", "data/metrics", "data/quarantine", "/all", "/loki", "/write"):
         expect(place in names, f"no secret was found in {place}")

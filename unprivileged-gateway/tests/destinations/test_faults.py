@@ -1,7 +1,5 @@
 """Takes every kind of destination through an outage, a crash, a rejection and a replay, and looks for its secret.
 
-Usage: destinations.py BIN_DIR
-
 The kinds come from the configuration's schema, so the test fails until a new kind has a case. `edge` and
 `prometheus` have no backend that speaks HTTP and no replay, so they take the other steps in their own way.
 """
@@ -9,20 +7,18 @@ The kinds come from the configuration's schema, so the test fails until a new ki
 import json
 import random
 import signal
-import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
-from testkit.checks import Test, expect, expect_equal, run_tests, wait_equal, wait_for
+import pytest
+from testkit.checks import expect, expect_equal, wait_equal, wait_for
 from testkit.net import Json, fetch, free_address
 from testkit.process import certificate, output
 from testkit.programs import Gateway, Sink
 
-BIN_DIR = Path(sys.argv[1]).absolute()
 SECRET = "hunter2hunter2"
 
 
@@ -50,16 +46,16 @@ class Case:
     kind: str
     # The name of the sink's listener.
     listener: str
-    settings: Callable[["Backends"], Json]
+    settings: Callable[[Backends], Json]
     send_record: Callable[[Gateway], None]
     # The status and the text with which the backend rejects a record.
     rejection: tuple[int, str]
 
 
 class Backends(Sink):
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, bin_dir: Path, directory: Path) -> None:
         self.pyroscope = free_address()
-        super().__init__(BIN_DIR / "loadgen", directory, f"--pyroscope={self.pyroscope}")
+        super().__init__(bin_dir / "loadgen", directory, f"--pyroscope={self.pyroscope}")
 
     def stored(self, listener: str) -> int:
         return int(self.get("/report").json()["doors"].get(listener, {}).get("records", 0))
@@ -109,7 +105,21 @@ def expect_hidden(gateway: Gateway, secret: str, *earlier_output: str) -> None:
     expect_equal("the lines with the secret", [line for line in "\n".join(shown).splitlines() if secret in line], [])
 
 
-def exercise(case: Case, sink: Backends, gateway: Gateway) -> None:
+@pytest.fixture
+def sink(bin_dir: Path, directory: Path) -> Iterator[Backends]:
+    with Backends(bin_dir, directory) as sink:
+        yield sink.start().wait_ready()
+
+
+@pytest.fixture
+def gateway(bin_dir: Path, directory: Path, case: Case, sink: Backends) -> Iterator[Gateway]:
+    send = {case.kind: {"backend": case.settings(sink) | {"bearer": SECRET}}}
+    with Gateway(bin_dir / "gateway", directory, send=send) as gateway:
+        yield gateway.start().wait_ready()
+
+
+@pytest.mark.parametrize("case", CASES, ids=lambda case: case.listener)
+def test_a_destination_survives_each_fault(case: Case, sink: Backends, gateway: Gateway) -> None:
     name = f"{case.kind}/backend"
     expect_counts = partial(wait_for_counts, gateway, case.kind)
 
@@ -139,52 +149,43 @@ def exercise(case: Case, sink: Backends, gateway: Gateway) -> None:
     expect_hidden(gateway, SECRET, *shown)
 
 
-def check(case: Case) -> None:
-    with TemporaryDirectory(dir="/var/tmp") as directory, Backends(Path(directory)) as sink:
-        sink.start().wait_ready()
-        send = {case.kind: {"backend": case.settings(sink) | {"bearer": SECRET}}}
-        with Gateway(BIN_DIR / "gateway", Path(directory), send=send) as gateway:
-            exercise(case, sink, gateway.start().wait_ready())
+def test_an_edge_survives_each_fault(bin_dir: Path, directory: Path) -> None:
+    ca = certificate(directory, "ca")
+    key = directory / "node.key"
+    tls = {"cert_file": certificate(directory, "node", "ca"), "key_file": key}
+    address = free_address()
+    send = {"edge": {"backend": {"endpoint": address, "signals": ["logs"], "tls": tls | {"ca_file": ca}}}}
+    core_sections = {
+        "receive": {"edge": {"listen": address, "tls": tls | {"client_ca_file": ca}}},
+        "send": {"loki": {"backend": {"url": f"http://{free_address()}/loki/api/v1/push"}}},
+        "memory": {"budget": "1MiB"},
+    }
+
+    with Gateway(bin_dir / "gateway", directory / "edge", send=send) as gateway:
+        send_line(gateway.start().wait_ready())
+        wait_for_counts(gateway, "edge", "the backlog", sent=0, quarantined=0, waiting=1)
+        crash(gateway)
+
+        with Gateway(bin_dir / "gateway", directory / "core", **core_sections) as core:
+            core.start().wait_ready()
+            wait_for_counts(gateway, "edge", "the delivery after the crash", sent=1, quarantined=0, waiting=0)
+
+            # Even when it is compressed, this line exceeds the core's memory.
+            send_line(gateway, random.Random(1).randbytes(1_200_000).hex())
+            send_line(gateway)
+            wait_for_counts(gateway, "edge", "the rejection", sent=2, quarantined=1, waiting=0)
+            wait_for_counts(core, "loki", "the core's records", sent=0, quarantined=0, waiting=2)
+        expect_hidden(gateway, key.read_text().splitlines()[1], json.dumps(gateway.quarantine()))
 
 
-def check_edge() -> None:
-    with TemporaryDirectory(dir="/var/tmp") as near, TemporaryDirectory(dir="/var/tmp") as far:
-        ca = certificate(Path(far), "ca")
-        key = Path(far) / "node.key"
-        tls = {"cert_file": certificate(Path(far), "node", "ca"), "key_file": key}
-        address = free_address()
-        send = {"edge": {"backend": {"endpoint": address, "signals": ["logs"], "tls": tls | {"ca_file": ca}}}}
-        core_sections = {
-            "receive": {"edge": {"listen": address, "tls": tls | {"client_ca_file": ca}}},
-            "send": {"loki": {"backend": {"url": f"http://{free_address()}/loki/api/v1/push"}}},
-            "memory": {"budget": "1MiB"},
-        }
-
-        with Gateway(BIN_DIR / "gateway", Path(near), send=send) as gateway:
-            send_line(gateway.start().wait_ready())
-            wait_for_counts(gateway, "edge", "the backlog", sent=0, quarantined=0, waiting=1)
-            crash(gateway)
-
-            with Gateway(BIN_DIR / "gateway", Path(far), **core_sections) as core:
-                core.start().wait_ready()
-                wait_for_counts(gateway, "edge", "the delivery after the crash", sent=1, quarantined=0, waiting=0)
-
-                # Even when it is compressed, this line exceeds the core's memory.
-                send_line(gateway, random.Random(1).randbytes(1_200_000).hex())
-                send_line(gateway)
-                wait_for_counts(gateway, "edge", "the rejection", sent=2, quarantined=1, waiting=0)
-                wait_for_counts(core, "loki", "the core's records", sent=0, quarantined=0, waiting=2)
-            expect_hidden(gateway, key.read_text().splitlines()[1], json.dumps(gateway.quarantine()))
-
-
-def check_prometheus() -> None:
+def test_a_page_for_prometheus_survives_each_fault(bin_dir: Path, directory: Path) -> None:
     address = free_address()
     send = {"prometheus": {"backend": {"listen": address, "auth": {"bearer": SECRET}, "max_series": 2}}}
 
     def scrape() -> str:
         return fetch(f"http://{address}/metrics", None, {"Authorization": f"Bearer {SECRET}"}).text()
 
-    with TemporaryDirectory(dir="/var/tmp") as path, Gateway(BIN_DIR / "gateway", Path(path), send=send) as gateway:
+    with Gateway(bin_dir / "gateway", directory, send=send) as gateway:
         # Nothing waits for a scraper that is down.
         send_sample(gateway.start().wait_ready())
         wait_for_counts(gateway, "prometheus", "the outage", sent=1, quarantined=0, waiting=0)
@@ -201,14 +202,7 @@ def check_prometheus() -> None:
         expect_hidden(gateway, SECRET)
 
 
-OWN_CHECKS: dict[str, Test] = {"edge": check_edge, "prometheus": check_prometheus}
-
-
-def every_kind_has_a_case() -> None:
-    schema = json.loads(output(BIN_DIR / "gateway", "config", "schema"))
+def test_every_kind_has_a_case(bin_dir: Path) -> None:
+    schema = json.loads(output(bin_dir / "gateway", "config", "schema"))
     kinds = set(schema["$defs"]["Destinations"]["properties"])
-    expect_equal("the kinds", {case.kind for case in CASES} | set(OWN_CHECKS), kinds)
-
-
-tests: dict[str, Test] = {case.listener: partial(check, case) for case in CASES}
-sys.exit(run_tests(tests | OWN_CHECKS | {"every kind has a case": every_kind_has_a_case}, jobs=len(tests)))
+    expect_equal("the kinds", {case.kind for case in CASES} | {"edge", "prometheus"}, kinds)

@@ -10,10 +10,11 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from rig import SENDER_TENANT, Labels, Rig, any_value, attributes
 from testkit.checks import expect, expect_equal, wait_for
 from testkit.net import Json
 from testkit.programs import Gateway
+
+from .rig import SENDER_TENANT, Labels, Rig, any_value, attributes
 
 MANUAL = Path(__file__).parents[3] / "docs/reference/conditions.md"
 TRACE_ID = "4bf92f3577b34da6a3ce929d0e0e4736"
@@ -181,16 +182,16 @@ def wrong_cells(rig: Rig, gateway: Gateway) -> list[str]:
     return wrong
 
 
-def check_names(bin_dir: Path, directory: Path) -> str:
+def test_each_name_has_one_value_in_every_place(rig: Rig) -> None:
     parse = {"format": "json", "metadata": "all"}
-    with Rig(bin_dir, directory) as rig, rig.running(parse, process=stages(), send=destinations(rig.url)) as gateway:
+    with rig.running(parse, process=stages(), send=destinations(rig.url)) as gateway:
         send_all(rig)
         try:
             wait_for("all records", lambda: not wrong_cells(rig, gateway), 30)
         finally:
             expect_equal("the wrong values", wrong_cells(rig, gateway), [])
         expect_equal("the number of rules", len(gateway.status()["rules"]), len(stages()))
-    return f"{len(cells())} values"
+    print(f"{len(cells())} values")
 
 
 def table() -> str:
@@ -204,7 +205,7 @@ def table() -> str:
     return "".join(f"{line}\n" for line in lines)
 
 
-def check_manual() -> None:
+def test_the_manual_has_the_table_of_names() -> None:
     stored = MANUAL.read_text()
     current = re.sub(r"(?s)(?<=<!-- generated: sources -->\n).*?(?=<!-- end -->)", table(), stored)
     if "BULKHEAD_REGENERATE" in os.environ:

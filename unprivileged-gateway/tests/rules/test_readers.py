@@ -7,23 +7,27 @@ from functools import partial
 from pathlib import Path
 from signal import SIGKILL
 
-from backlog import (
+import pytest
+from testkit.checks import expect, expect_equal, wait_for
+from testkit.net import Json, free_address
+from testkit.programs import Gateway
+
+from .hiding import (
     ALL_SIGNALS,
     DELETING,
     HASHING,
     LINES,
     RETAIN,
     SECRET,
-    Outage,
+    expect_hidden,
     files_with_secret,
     has_quarantined,
+    plant,
     purges_all,
+    wait_for_batch,
     wait_until_stored,
 )
-from rig import attributes
-from testkit.checks import expect, expect_equal, wait_for
-from testkit.net import Json, free_address
-from testkit.programs import Gateway
+from .rig import OUTAGE, REJECTION, Rig, attributes
 
 ANYWHERE = {"name": "hide", "signal": ALL_SIGNALS, "redact": {"*": "hunter\\w+"}}
 ROUTES = ["logs", "stored/logs", "stored/spans", "search/logs", "search/spans", "search/fields"]
@@ -40,15 +44,12 @@ def exports(gateway: Gateway) -> dict[str, str]:
     return {f"export {signal}": gateway.command("wal", "export", "--signal", signal).stdout for signal in ALL_SIGNALS}
 
 
-def check_readers(bin_dir: Path, directory: Path) -> None:
+def test_a_new_stage_hides_from_every_reader(rig: Rig, directory: Path) -> None:
     """Each reader shows the secret before the stage is loaded, which proves that the test would see it."""
     storage = {"path": directory / "data", "max": "1GiB", "retain": RETAIN}
-    with (
-        Outage(bin_dir, directory) as rig,
-        rig.running("off", storage=storage, send=rig.destinations(), local_view={}, scrape=None) as gateway,
-    ):
-        rig.status = 400
-        rig.plant("before")
+    with rig.running("off", storage=storage, send=rig.destinations(), local_view={}, scrape=None) as gateway:
+        rig.refusal = REJECTION
+        plant(rig, "before")
         wait_for("the quarantine", partial(has_quarantined, gateway, "loki/mock", len(LINES)), 60)
         everywhere = [*ROUTES, "quarantine", *exports(gateway)]
         wait_for("the secret in every reader", lambda: readers_of_secret(gateway) == everywhere, 30)
@@ -65,10 +66,11 @@ def check_readers(bin_dir: Path, directory: Path) -> None:
         expect(all("before_" in text and SECRET not in text for text in stopped.values()), f"the exports: {stopped}")
 
 
-def check_stage_of_core(bin_dir: Path, directory: Path, on_edge: list[Json]) -> None:
+@pytest.mark.parametrize("on_edge", [[], [HASHING]], ids=["lacks the stage", "has the stage"])
+def test_a_core_hides_for_an_edge_that(rig: Rig, bin_dir: Path, directory: Path, on_edge: list[Json]) -> None:
     """The core hides what its edge has not, and does not hash the edge's hashes."""
     address = free_address()
-    with Outage(bin_dir, directory) as rig, ExitStack() as stack:
+    with ExitStack() as stack:
         storage = {"path": directory / "core/data", "max": "1GiB", "compress": False, "retain": RETAIN}
         sections = {"receive": {"edge": {"listen": address, "join": {}}}, "storage": storage, "process": [HASHING]}
         core = Gateway(bin_dir / "gateway", directory / "core", send=rig.destinations(), **sections)
@@ -78,43 +80,41 @@ def check_stage_of_core(bin_dir: Path, directory: Path, on_edge: list[Json]) -> 
         send = {"edge": {"core": {"endpoint": address, "join_token_file": token}}}
         stack.enter_context(rig.running("off", send=send, process=on_edge, scrape=None))
 
-        rig.plant("new")
-        rig.wait_for_batch("new")
-        rig.expect_hidden(HASHING)
+        plant(rig, "new")
+        wait_for_batch(rig, "new")
+        expect_hidden(rig, HASHING)
         expect_equal("the core's files with the secret", list(files_with_secret(directory / "core/data")), [])
 
 
-def check_purged_routes(bin_dir: Path, directory: Path) -> None:
+def test_a_purge_removes_routes_and_series(rig: Rig, directory: Path) -> None:
     """The name of a span is also in the figures of its service, and in the labels of span metrics."""
     storage = {"path": directory / "data", "max": "1GiB", "compress": False, "retain": RETAIN}
-    with Outage(bin_dir, directory) as rig:
-        sections = {"storage": storage, "send": rig.destinations(), "local_view": {}, "scrape": None}
-        with rig.running("off", span_metrics={"interval": "1s"}, **sections) as gateway:
-            now = time.time_ns()
-            span = {"traceId": "4b" * 16, "spanId": "f0" * 8, "name": f"GET /{SECRET}", "kind": 2}
-            resource = {"service.name": "cart", "k8s.namespace.name": SECRET}
-            rig.send_otlp("traces", resource, span | {"startTimeUnixNano": now, "endTimeUnixNano": now})
-            wait_for("the route", lambda: SECRET in gateway.command("services", "cart").stdout)
-            wait_for("the span metrics", lambda: rig.tenants_of(SECRET, "/write"))
-            gateway.stop()
-            gateway.start().wait_ready()
-            rig.send_otlp("traces", resource, span | {"startTimeUnixNano": now, "endTimeUnixNano": now})
-            wait_for("the usage", lambda: SECRET in gateway.get("/metrics").text())
+    sections = {"storage": storage, "send": rig.destinations(), "local_view": {}, "scrape": None}
+    with rig.running("off", span_metrics={"interval": "1s"}, **sections) as gateway:
+        now = time.time_ns()
+        span = {"traceId": "4b" * 16, "spanId": "f0" * 8, "name": f"GET /{SECRET}", "kind": 2}
+        resource = {"service.name": "cart", "k8s.namespace.name": SECRET}
+        rig.send_otlp("traces", resource, span | {"startTimeUnixNano": now, "endTimeUnixNano": now})
+        wait_for("the route", lambda: SECRET in gateway.command("services", "cart").stdout)
+        wait_for("the span metrics", lambda: rig.tenants_of(SECRET, "/write"))
+        gateway.stop()
+        gateway.start().wait_ready()
+        rig.send_otlp("traces", resource, span | {"startTimeUnixNano": now, "endTimeUnixNano": now})
+        wait_for("the usage", lambda: SECRET in gateway.get("/metrics").text())
 
-            for signal in ["traces", "metrics"]:
-                wait_for(f"the purge of {signal}", partial(purges_all, gateway, signal))
-            expect(SECRET not in gateway.command("services", "cart").stdout, "the service still has the route")
-            wait_for("the last values to be purged", partial(is_gone_after_purge, gateway, directory / "data"))
-            expect(SECRET not in gateway.get("/metrics").text(), "the usage still has the sender")
+        for signal in ["traces", "metrics"]:
+            wait_for(f"the purge of {signal}", partial(purges_all, gateway, signal))
+        expect(SECRET not in gateway.command("services", "cart").stdout, "the service still has the route")
+        wait_for("the last values to be purged", partial(is_gone_after_purge, gateway, directory / "data"))
+        expect(SECRET not in gateway.get("/metrics").text(), "the usage still has the sender")
 
 
 def is_gone_after_purge(gateway: Gateway, storage: Path) -> bool:
     return purges_all(gateway, "metrics") and not any(files_with_secret(storage))
 
 
-def check_absent_member(bin_dir: Path, directory: Path) -> None:
+def test_a_purge_names_an_absent_member(bin_dir: Path, directory: Path) -> None:
     addresses = [free_address(), free_address()]
-    directory.mkdir()
     (directory / "key").write_text("k" * 32)
     with ExitStack() as stack:
         members = []
@@ -132,25 +132,25 @@ def check_absent_member(bin_dir: Path, directory: Path) -> None:
         expect(done.returncode == 1 and "n2" in done.stdout + done.stderr, f"the purge ended with {done}")
 
 
-def check_damaged_marks(bin_dir: Path, directory: Path) -> None:
-    with Outage(bin_dir, directory) as rig, rig.running("off", send=rig.destinations(), scrape=None) as gateway:
-        rig.status = 503
-        rig.plant("before")
+def test_a_new_stage_hides_without_its_file(rig: Rig, directory: Path) -> None:
+    with rig.running("off", send=rig.destinations(), scrape=None) as gateway:
+        rig.refusal = OUTAGE
+        plant(rig, "before")
         wait_until_stored(gateway)
         gateway.stop(SIGKILL)
         (directory / "data/hiding.json").write_text('{"logs": [')
         gateway.config["process"] = [DELETING]
-        rig.status = 0
+        rig.refusal = None
         gateway.start().wait_ready()
-        rig.wait_for_batch("before")
-        rig.expect_hidden(DELETING)
+        wait_for_batch(rig, "before")
+        expect_hidden(rig, DELETING)
         json.loads((directory / "data/hiding.json").read_text())
 
 
-def check_converted_names(bin_dir: Path, directory: Path) -> None:
+def test_a_new_stage_knows_the_names_of_labels(rig: Rig) -> None:
     """Remote write has renamed the attributes of a quarantined point."""
-    with Outage(bin_dir, directory) as rig, rig.running("off", send=rig.destinations(), scrape=None) as gateway:
-        rig.status = 400
+    with rig.running("off", send=rig.destinations(), scrape=None) as gateway:
+        rig.refusal = REJECTION
         point = {"timeUnixNano": time.time_ns(), "asInt": 1, "attributes": attributes({"user.email": SECRET})}
         resource = {"service.name": "cart", "service.instance.id": SECRET}
         rig.send_otlp("metrics", resource, {"name": "renamed", "gauge": {"dataPoints": [point]}})
@@ -158,15 +158,15 @@ def check_converted_names(bin_dir: Path, directory: Path) -> None:
         secrets = {"service.instance.id": ".*", "user.email": ".*"}
         gateway.config["process"] = [{"name": "hide", "signal": "metrics", "redact": secrets}]
         gateway.reload()
-        rig.status = 0
+        rig.refusal = None
         expect_equal("the replay", gateway.command("wal", "quarantine", "replay").returncode, 0)
         expect(rig.tenants_of("renamed") and not rig.tenants_of(SECRET), "the point is missing or has the secret")
 
 
-def check_released_after_hand_over(bin_dir: Path, directory: Path) -> None:
+def test_a_handed_record_keeps_its_tenant(rig: Rig, bin_dir: Path, directory: Path) -> None:
     """Both members hide the field that chooses the tenant."""
     addresses = [free_address(), free_address()]
-    with Outage(bin_dir, directory) as rig, ExitStack() as stack:
+    with ExitStack() as stack:
         loki = rig.send["loki"]["mock"] | {"tenant": {"from": ["team"], "default": "shared"}}
         loki["hold_back"] = {"all": {"signal": "logs", "where": {"line": "held"}}}
 

@@ -1,26 +1,23 @@
 """Checks that what an operator writes is either understood, or named in an error or a warning.
 
 Each place gets a valid input, and then a misspelled name, a trailing part and an unsupported form.
-
-Usage: operator_input.py BIN_DIR
 """
 
 import re
 import shlex
-import sys
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from threading import Event
 
-from testkit.checks import Test, expect, expect_equal, run_tests, wait_for
-from testkit.net import JSON_TYPE, HttpServer, Json, Request, Response, free_address, request
+import pytest
+from testkit.checks import wait_for
+from testkit.net import HttpServer, Json, Request, Response, free_address, request
 from testkit.process import run
 from testkit.programs import Gateway, Probe
 
-# Gives an input to a program in an empty directory, and returns the program's errors and warnings.
-Reader = Callable[[Path, str], str]
+# Gives an input to a program of `bin_dir` in an empty directory, and returns the program's errors and warnings.
+type Reader = Callable[[Path, Path, str], str]
 
 BASE = "{receive: {otlp: {}}, local_view: {}, storage: {path: data, max: 128MiB}}"
 GUID = "11111111-2222-3333-4444-555555555555"
@@ -29,81 +26,73 @@ contexts: [{name: a, context: {cluster: a, user: a}}]
 clusters: [{name: a, cluster: {server: 'http://MOCK'}}]
 users: [{name: a, user: {token: secret}}]
 """
-# Receives all bodies and headers, none of which changes it.
-shared_gateway: Gateway
 
 
-def program(name: str) -> Path:
-    return Path(sys.argv[1]).absolute() / name
-
-
-def command(directory: Path, line: str) -> str:
+def command(bin_dir: Path, directory: Path, line: str) -> str:
     """Returns only the first line of each finding, because the excerpt below it repeats any input."""
     (directory / "base.yaml").write_text(BASE)
-    words = [program(word) if word == "gateway" else word for word in shlex.split(line)]
+    words = [bin_dir / word if word == "gateway" else word for word in shlex.split(line)]
     result = run("env", "-i", "SITE=a", "BULKHEAD_CONFIG=base.yaml", *words, cwd=directory)
     found = re.findall(r"^(?:error|warning|failed)\b.*", result.stdout + result.stderr, re.MULTILINE)
     return "\n".join(found) or (f"exit code {result.returncode}" if result.returncode else "")
 
 
 def file_of(line: str) -> Reader:
-    def read(directory: Path, text: str) -> str:
+    def read(bin_dir: Path, directory: Path, text: str) -> str:
         (directory / "input").write_text(text)
-        return command(directory, line)
+        return command(bin_dir, directory, line)
 
     return read
 
 
 def within(read: Reader, template: str) -> Reader:
     """Puts the input in the place of the template's `@`."""
-    return lambda directory, text: read(directory, template.replace("@", text))
+    return lambda bin_dir, directory, text: read(bin_dir, directory, template.replace("@", text))
 
 
 def logged(log: Path) -> str:
     return "\n".join(re.findall(r'^(?:.*"level":"(?:WARN|ERROR)"|error|warning|probe:).*', log.read_text(), re.M))
 
 
-def probe(directory: Path, text: str, flags: str = "", variables: str = "") -> str:
+def probe(bin_dir: Path, directory: Path, text: str, flags: str = "", variables: str = "") -> str:
     (directory / "probe.yaml").write_text(text.replace("DIR", str(directory)))
     (directory / "pods").mkdir()
     own = ["--no-cpu", "--log-root", directory / "pods", "-c", "probe.yaml"]
-    with Probe(program("probe"), directory, *own, *flags.split()) as process:
+    with Probe(bin_dir / "probe", directory, *own, *flags.split()) as process:
         process.start("env", "-i", *variables.split())
         wait_for("the probe", lambda: process.child.poll() or "ready:" in process.log.read_text(), interval=0.01)
         return re.sub(r".*(cpu|logs) is disabled.*\n?", "", logged(process.log))
 
 
-def gateway_in(directory: Path, **sections: Json) -> Gateway:
+def probe_flags(bin_dir: Path, directory: Path, text: str) -> str:
+    return probe(bin_dir, directory, "", flags=text)
+
+
+def probe_variables(bin_dir: Path, directory: Path, text: str) -> str:
+    return probe(bin_dir, directory, "", variables=text)
+
+
+def gateway_in(bin_dir: Path, directory: Path, **sections: Json) -> Gateway:
     storage = {"path": directory / "data", "max": "128MiB"}
-    return Gateway(program("gateway"), directory, storage=storage, local_view={}, **sections)
+    return Gateway(bin_dir / "gateway", directory, storage=storage, local_view={}, **sections)
 
 
-def body(path: str, _: Path, text: str) -> str:
-    response = request(shared_gateway.url(f"/api/v1/{path}"), text.encode(), JSON_TYPE)
-    return "" if response.status == 200 else response.text()
-
-
-def header(name: str, _: Path, value: str) -> str:
-    response = request(f"{shared_gateway.otlp_url}/v1/logs", b"{}", JSON_TYPE | {name: value})
-    return "" if response.status == 200 else response.text()
-
-
-def log_level(directory: Path, text: str) -> str:
-    with gateway_in(directory) as gateway:
+def log_level(bin_dir: Path, directory: Path, text: str) -> str:
+    with gateway_in(bin_dir, directory) as gateway:
         gateway.start("env", f"BULKHEAD_LOG_LEVEL={text}")
         wait_for("the gateway", lambda: gateway.child.poll() or gateway.is_ready(), interval=0.01)
         return logged(gateway.log)
 
 
-def target_file(name: str, directory: Path, text: str) -> str:
+def target_file(name: str, bin_dir: Path, directory: Path, text: str) -> str:
     (directory / name).write_text(text)
-    with gateway_in(directory, scrape={"files": {"listed": {"paths": [directory / name]}}}) as gateway:
+    with gateway_in(bin_dir, directory, scrape={"files": {"listed": {"paths": [directory / name]}}}) as gateway:
         gateway.start().wait_ready()
         wait_for("the job", lambda: "files/listed" in gateway.get("/api/v1/targets").text(), interval=0.01)
         return logged(gateway.log)
 
 
-def kubeconfig(part: str, directory: Path, text: str) -> str:
+def kubeconfig(part: str, bin_dir: Path, directory: Path, text: str) -> str:
     """Puts the input in the place of a part of `KUBECONFIG`. `MOCK` is the address of an API server without objects."""
     watched, finished = Event(), Event()
 
@@ -114,7 +103,7 @@ def kubeconfig(part: str, directory: Path, text: str) -> str:
         return Response(200, b'{"metadata": {"resourceVersion": "1"}, "items": []}', "application/json")
 
     file = directory / "input"
-    with HttpServer(respond) as api, gateway_in(directory, kubernetes={"kubeconfig": file}) as gateway:
+    with HttpServer(respond) as api, gateway_in(bin_dir, directory, kubernetes={"kubeconfig": file}) as gateway:
         file.write_text(KUBECONFIG.replace(part, text).replace("MOCK", api.address))
         try:
             gateway.start("env", "-i")
@@ -124,25 +113,27 @@ def kubeconfig(part: str, directory: Path, text: str) -> str:
             finished.set()
 
 
-def textfile(directory: Path, text: str) -> str:
+def textfile(bin_dir: Path, directory: Path, text: str) -> str:
     (directory / "a.prom").write_text(f"{text}\n")
     listen = free_address()
     sections = {"scrape": {"host": {"textfile": directory}}, "send": {"prometheus": {"a": {"listen": listen}}}}
-    with gateway_in(directory, **sections) as gateway:
+    with gateway_in(bin_dir, directory, **sections) as gateway:
         gateway.start().wait_ready()
         wait_for("the collection", lambda: "node_textfile_scrape_error" in request(f"http://{listen}/metrics").text())
         # The warnings of the other collectors depend on the machine.
         return "\n".join(line for line in logged(gateway.log).splitlines() if "a.prom" in line)
 
 
-def workload_identity(directory: Path, text: str) -> str:
+def workload_identity(bin_dir: Path, directory: Path, text: str) -> str:
     """`MOCK` is the address of the login host and the backend. The check is offline, so it requests no token."""
     with HttpServer(lambda _: Response(404)) as mock:
         own = f"AZURE_TENANT_ID=a AZURE_FEDERATED_TOKEN_FILE={directory}/token AZURE_AUTHORITY_HOST=https://MOCK"
         read = file_of(f"{own} {text} gateway check --offline -c base.yaml -c input".replace("MOCK", mock.address))
         # Without this key, missing variables would select the machine's metadata service.
         identity = "azuread: {workload_identity: {}}"
-        return read(directory, f"send:\n  remote_write:\n    a: {{url: 'https://{mock.address}/write', {identity}}}")
+        return read(
+            bin_dir, directory, f"send:\n  remote_write:\n    a: {{url: 'https://{mock.address}/write', {identity}}}"
+        )
 
 
 config = file_of("gateway check --offline -c base.yaml -c input")
@@ -238,17 +229,6 @@ PLACES: list[tuple[str, Reader, str, list[str]]] = [
         "{line: a}", ["{lnie: a} => lnie", "{line: a}\n---\ntests: [] => document", "{labels: {a: b}} => labels"]),
     ("files of rules", file_of("gateway relabel input"), "- target_label: a",
         ["- target_lable: a => target_lable", "[]\n---\n[] => document", "target_label: a => list"]),
-    ("the body of a sample", partial(body, "config/sample"), '{"text": "a", "parse": "json"}',
-        ['{"text": "a", "prase": "json"} => prase', '{"text": "a"} x => trailing', '{"text": ["a"]} => string']),
-    ("the body of a diff", within(partial(body, "config/diff"), f'{{"files": [["a", "{BASE}"]], @}}'),
-        '"variables": {}', ['"varaibles": {} => varaibles', '"variables": {}} => trailing', '"variables": [] => map']),
-    ("the body of an alert", partial(body, "release/alertmanager"), '{"alerts": []}',
-        ['{"alrets": []} => alerts', '{"alerts": []} x => trailing', '{"alerts": {}} => sequence']),
-    ("tenants", partial(header, "X-Scope-OrgID"), "a", ["a b => OrgID", "a,b => OrgID", "a|b => OrgID"]),
-    ("encodings", partial(header, "Content-Encoding"), "identity",
-        ["gzpi => Encoding", "identity, gzip => Encoding", "br => Encoding"]),
-    ("content types", partial(header, "Content-Type"), "application/json",
-        ["application/jsno => json", "application/jsonl => json", "text/xml => json"]),
     ("the probe's documents", probe, "cpu: {hz: 9}",
         ["cpu: {<<: {hx: 9}} => hx", "cpu: {}\n---\nlogs: {} => document", "cpu: {hz: 9, hz: 8} => hz",
          "cpu: {}\n...\nlogs: {} => document", "logs: {pods: {exclude: !keep.log }} => exclude",
@@ -257,39 +237,30 @@ PLACES: list[tuple[str, Reader, str, list[str]]] = [
         ["exlude: a => exlude", "max_age: 7d1 => 7d1", "start_at: middle => middle"]),
     ("the probe's patterns", within(probe, "logs: {pods: {exclude: '@'}}"), "*.{gz,tmp}",
         ["*.{gz,tmp => *.{gz", "*.gz,*.tmp => *.gz,", r".*\.gz$ => .gz$", "${SITE}.log => SITE"]),
-    ("the probe's flags", lambda directory, text: probe(directory, "", flags=text), "--max-age pods=7d",
+    ("the probe's flags", probe_flags, "--max-age pods=7d",
         ["--max-age pdos=7d => pdos", "--max-age pods=7d,x => 7d,x", "--window 2m => 2m"]),
     ("the probe's files beside --files", partial(probe, flags="--no-logs --files b=/b"), "logs: {}",
         ["logs: {files: {a: /a}} => logs.files"]),
-    ("the probe's variables", lambda directory, text: probe(directory, "", variables=text), "BULKHEAD_EXCLUDE=pods=a",
+    ("the probe's variables", probe_variables, "BULKHEAD_EXCLUDE=pods=a",
         ["BULKHEAD_EXLUDE=pods=a => EXLUDE", "BULKHEAD_HZ=9x => 9x", "BULKHEAD_NO_LOGS=maybe => maybe"]),
 ]
 # fmt: on
 
-
-def messages(read: Reader, text: str) -> str:
-    with TemporaryDirectory(prefix="bulkhead-input-") as directory:
-        return read(Path(directory), text)
-
-
-def is_accepted(read: Reader, text: str) -> None:
-    expect_equal("the errors and warnings", messages(read, text), "")
+VALID = [pytest.param(read, valid, id=place) for place, read, valid, _ in PLACES]
+MISTAKES = [
+    pytest.param(read, mistake, named, id=f"{place}: {mistake}")
+    for place, read, _, mistakes in PLACES
+    for mistake, _, named in (row.rpartition(" => ") for row in mistakes)
+]
 
 
-def is_reported(read: Reader, text: str, name: str) -> None:
-    found = messages(read, text)
-    expect(found, "it is accepted in silence")
-    expect(name.lower() in found.lower(), f"no message contains {name!r}: {found}")
+@pytest.mark.parametrize(("read", "text"), VALID)
+def test_a_valid_input_is_accepted(bin_dir: Path, directory: Path, read: Reader, text: str) -> None:
+    assert read(bin_dir, directory, text) == ""
 
 
-if __name__ == "__main__":
-    TESTS: dict[str, Test] = {}
-    for place, reader, valid, mistakes in PLACES:
-        TESTS[f"{place}: {valid!r} is accepted"] = partial(is_accepted, reader, valid)
-        for mistake, _, named in (row.rpartition(" => ") for row in mistakes):
-            TESTS[f"{place}: {mistake!r} is reported"] = partial(is_reported, reader, mistake, named)
-
-    with TemporaryDirectory(prefix="bulkhead-input-") as shared, gateway_in(Path(shared)) as shared_gateway:
-        shared_gateway.config["receive"]["otlp"]["tenant_header"] = "X-Scope-OrgID"
-        shared_gateway.start().wait_ready()
-        sys.exit(run_tests(TESTS, jobs=2))
+@pytest.mark.parametrize(("read", "text", "named"), MISTAKES)
+def test_a_mistake_is_reported(bin_dir: Path, directory: Path, read: Reader, text: str, named: str) -> None:
+    found = read(bin_dir, directory, text)
+    assert found, "it is accepted in silence"
+    assert named.lower() in found.lower()

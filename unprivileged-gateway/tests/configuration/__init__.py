@@ -1,0 +1,1 @@
+"""Checks what the programs say about their files, flags and variables."""

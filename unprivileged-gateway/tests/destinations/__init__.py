@@ -1,0 +1,1 @@
+"""Checks what running gateways deliver to backends that fail, reject or limit."""

@@ -1,0 +1,1 @@
+"""Checks whom and what the listeners of a running gateway refuse."""
