@@ -1,22 +1,16 @@
-#!/usr/bin/env python3
 """Generates values.schema.json and the README's table from values.yaml and the gateway's schema.
-
-Usage: generate.py [--check]
 
 A comment `# -- text` documents the key below it, and `# @schema {...}` narrows the type that follows from its default.
 The comments are read line by line, so the parents of a documented key must be written in block style.
 """
 
-import difflib
 import json
-import pathlib
 import re
-import sys
 
 import yaml
 
-ROOT = pathlib.Path(__file__).resolve().parents[2]
-CHART = ROOT / "helm/bulkhead"
+from .chart import CHART, ROOT
+
 BEGIN, END = "<!-- values -->", "<!-- end -->"
 STRING_OR_FALSE = {"type": ["string", "boolean"], "not": {"const": True}}
 # These patterns replace the formats of the gateway's schema.
@@ -137,7 +131,7 @@ def schema(values, documented):
             elif isinstance(default, dict):
                 out["properties"][key] = section(default, at)
             else:
-                sys.exit(f"values.yaml: {at} has no `# --` comment")
+                raise ValueError(f"values.yaml: {at} has no `# --` comment")
         return out
 
     config = to_draft_7(json.loads((ROOT / "docs/config.schema.json").read_text()))
@@ -167,31 +161,15 @@ def table(values, documented):
     return "\n".join(rows)
 
 
-def main():
+def values_with_comments():
     text = (CHART / "values.yaml").read_text()
-    values = yaml.safe_load(text)
-    documented = {path: (words, narrower) for path, words, narrower in comments(text)}
-    readme = CHART / "README.md"
-    before, rest = readme.read_text().split(BEGIN)
-    after = rest.split(END, 1)[1]
-    generated = {
-        CHART / "values.schema.json": json.dumps(schema(values, documented), indent=1) + "\n",
-        readme: f"{before}{BEGIN}\n{table(values, documented)}\n{END}{after}",
-    }
-    stale = []
-    for path, now in generated.items():
-        old = path.read_text() if path.exists() else ""
-        if old == now:
-            continue
-        if "--check" in sys.argv[1:]:
-            stale.append(str(path.relative_to(ROOT)))
-            diff = difflib.unified_diff(old.splitlines(), now.splitlines(), "current", "generated", lineterm="", n=1)
-            print(*list(diff)[:20], sep="\n")
-        else:
-            path.write_text(now)
-    if stale:
-        sys.exit(f"out of date: {', '.join(stale)}; run `make chart`")
+    return yaml.safe_load(text), {path: (words, narrower) for path, words, narrower in comments(text)}
 
 
-if __name__ == "__main__":
-    main()
+def schema_file() -> str:
+    return json.dumps(schema(*values_with_comments()), indent=1) + "\n"
+
+
+def readme() -> str:
+    before, rest = (CHART / "README.md").read_text().split(BEGIN)
+    return f"{before}{BEGIN}\n{table(*values_with_comments())}\n{END}{rest.split(END, 1)[1]}"

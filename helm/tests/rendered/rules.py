@@ -1,7 +1,7 @@
 """Consistency rules for rendered objects, which find errors that Kubernetes would show only at run time.
 
 The schemas check each object, and these rules check that the objects match each other. A rule yields the problems of
-one rendering. Each has a mutation that it must detect, which check.py applies to a copy of the objects.
+one rendering. Each has a mutation that it must detect, which a test applies to a copy of the objects.
 """
 
 import re
@@ -16,12 +16,13 @@ NODE_PATHS = re.compile(
     r"|/var/lib/docker/containers"
 )
 RESTRICTED_VOLUMES = set("configMap secret projected emptyDir ephemeral persistentVolumeClaim downwardAPI csi".split())
-RULES = []
+# Maps each rule to its mutation.
+RULES = {}
 
 
 def rule(mutation):
     """Registers a rule with the mutation that it must detect."""
-    return lambda check: RULES.append((check.__name__.replace("_", " "), check, mutation)) or check
+    return lambda check: RULES.update({check: mutation}) or check
 
 
 def of(objects, *kinds):
