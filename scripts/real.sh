@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
 # `make real` runs the scenarios with real servers that docs/tested.md describes. It installs nginx,
 # Prometheus, VictoriaMetrics, VictoriaLogs, Jaeger, rsyslog and the OpenTelemetry Collector under target/tools, and
-# uses Loki, Tempo and Pyroscope if the environment names them. Arguments go to unprivileged-gateway/tests/real: parts
-# of scenario names, `--short`, or a measurement (`work`, `standstill`).
+# uses Loki, Tempo and Pyroscope if the environment names them. The arguments are parts of scenario names, `--short`,
+# and one-word options of pytest such as `-n2`; or a measurement (`work`, `standstill`) and its options.
 set -euo pipefail
 ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/lib.sh"
 cd "$ROOT"
-need python3 python3 "running the scenarios" || fail "python3 is missing: apt-get install python3"
+# shellcheck disable=SC2119 # the lists are optional
+need_python || fail "Python and the packages of scripts/requirements.txt cannot be installed"
 
 need_programs
 
@@ -68,4 +69,16 @@ need_snappy || true
 
 need_python_sdk || echo "OpenTelemetry's SDK cannot be installed; scenarios that need it are skipped"
 
-exec python3 -B unprivileged-gateway/tests/real --gateway "$BULKHEAD_BIN_DIR/gateway" "$@"
+tests=unprivileged-gateway/tests
+case ${1:-} in work | standstill) PYTHONPATH+=:$ROOT/$tests exec "$PYTHON" -m real "$@" ;; esac
+
+options=() names=
+for word; do
+    case $word in
+    --short) options+=(-m short) && export BULKHEAD_SHORT=1 ;;
+    -*) options+=("$word") ;;
+    *) names+=${names:+ or }$word ;;
+    esac
+done
+exec "$PYTHON" -m pytest -n4 -v -raP --tb=short ${JUNIT:+"--junit-xml=$JUNIT"} -k "$names" "${options[@]}" \
+    "$tests"/real/test_*.py

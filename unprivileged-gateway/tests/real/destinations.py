@@ -8,13 +8,14 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from nginx import Nginx, Route
-from servers import VictoriaLogs, VictoriaMetrics
-from stage import Application, Trial
 from testkit.checks import Failed, wait_equal
 from testkit.net import Json
 from testkit.process import Server
 from testkit.programs import Gateway, Jaeger, Prometheus
+
+from .nginx import Nginx, Route
+from .servers import VictoriaLogs, VictoriaMetrics
+from .stage import VARIABLES, Application, Trial
 
 # This is the maximum round size at which each order has its own sample; see application.py.
 ROUND = 20
@@ -114,7 +115,8 @@ def start_destinations(trial: Trial, every_server: bool = False) -> list[Destina
     programs = [trial.program]
     if every_server:
         programs = [trial.programs[server] for server in SERVERS if server in trial.programs]
-        trial.missing |= SERVERS.keys() - trial.programs.keys()
+        for server in sorted(SERVERS.keys() - trial.programs.keys()):
+            print(f"SKIP {trial.name} with {server}: {VARIABLES[server][0]} is not set")
     destinations = []
     for program in programs:
         for number, create in enumerate(SERVERS[program.server]):

@@ -14,13 +14,16 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from itertools import pairwise
 from pathlib import Path
+from typing import Self
 
-from nginx import COMMON_HTTP, COMMON_MAIN
-from records import SECOND, now
-from stage import download, tool
-from testkit.checks import Skipped, expect, wait_for
+import pytest
+from testkit.checks import expect, wait_for
 from testkit.net import free_port, request
 from testkit.process import ENVIRONMENT, Server, output, run
+
+from .nginx import COMMON_HTTP, COMMON_MAIN
+from .records import SECOND, now
+from .stage import download, tool
 
 MILLISECOND = SECOND // 1000
 TRACE_ID, SPAN_ID = "7c1e5a90d3b24f68a1c0e9d47b35f826", "3f9a61c2e07d48b5"
@@ -56,7 +59,7 @@ class Log:
         with self.announcements.open("a") as file:
             print(now() // MILLISECOND, self.file.stat().st_size, event, file=file)
 
-    def close(self) -> "Log":
+    def close(self) -> Self:
         self.announce("end")
         text = self.file.read_bytes()
         announced = [line.split() for line in self.announcements.read_text().splitlines()]
@@ -68,7 +71,7 @@ class Log:
         expect(self.events and all(event.text for event in self.events), f"{self.name} wrote: {text[-900:]!r}")
         return self
 
-    def run(self, *command: object) -> "Log":
+    def run(self, *command: object) -> Self:
         """The exit code is ignored, because most of the programs end with a crash."""
         words = list(map(str, [*IN_ZONE, f"TRACE_ID={TRACE_ID}", f"SPAN_ID={SPAN_ID}", *command]))
         with self.file.open("ab") as file:
@@ -115,7 +118,7 @@ def zap(work: Path) -> Iterator[Log]:
 def flask(work: Path) -> Iterator[Log]:
     # Debian's Flask is installed only for Debian's Python.
     if not Path(DEBIAN_PYTHON).exists() or run(DEBIAN_PYTHON, "-c", "import flask").returncode:
-        raise Skipped("python3-flask is not installed")
+        pytest.skip("python3-flask is not installed")
     yield Log(work, "flask", SECOND).run(DEBIAN_PYTHON, work / "flask_shop.py")
 
 

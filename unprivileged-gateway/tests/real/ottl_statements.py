@@ -1,4 +1,4 @@
-"""The records and the statements with which `ottl.py` compares the gateway and the OpenTelemetry Collector."""
+"""The records and the statements with which `test_ottl.py` compares the gateway and the OpenTelemetry Collector."""
 
 import base64
 import random

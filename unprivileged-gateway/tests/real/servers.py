@@ -4,7 +4,6 @@ The limits of each tenant are in a file that is reloaded every second, so that s
 """
 
 import json
-import threading
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -26,7 +25,6 @@ class Tenants(Server):
         self.grpc = free_port()
         self.limits: dict[str, Json] = {}
         self.overrides = directory / "overrides.yaml"
-        self.lock = threading.Lock()
 
     def config(self) -> Json:
         raise NotImplementedError
@@ -38,13 +36,12 @@ class Tenants(Server):
 
     def limit(self, tenant: str, **limits: Json) -> None:
         """Sets the limits of a tenant, and returns when the server applies them."""
-        with self.lock:
-            if self.limits.get(tenant) == limits:
-                return
-            before = self.loaded_limits()
-            self.limits[tenant] = limits
-            write_json(self.overrides, {"overrides": self.limits})
-            wait_for("the server to reload its limits", lambda: self.loaded_limits() != before)
+        if self.limits.get(tenant) == limits:
+            return
+        before = self.loaded_limits()
+        self.limits[tenant] = limits
+        write_json(self.overrides, {"overrides": self.limits})
+        wait_for("the server to reload its limits", lambda: self.loaded_limits() != before)
 
     def loaded_limits(self) -> str:
         """Returns the line of /metrics that has the hash of the loaded limits."""

@@ -1,37 +1,63 @@
-"""The registry of scenarios, and the programs and servers that they use."""
+"""The programs and servers that the scenarios use.
+
+scripts/real.sh sets `VARIABLES` for the programs that it installs. The scenarios of other programs are skipped.
+"""
 
 import gzip
+import os
 import re
 import shutil
 import subprocess
-import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cache, cached_property
+from itertools import count
 from pathlib import Path
 from typing import Self, TypeVar
 
-from servers import Tenants
+import pytest
 from testkit.backend import Backend
-from testkit.checks import Failed, Skipped
+from testkit.checks import Failed, expect
 from testkit.net import Json
 from testkit.process import ENVIRONMENT, Process, run
 from testkit.programs import Gateway
 
+from .servers import Tenants
+
 S = TypeVar("S", bound=Tenants)
 P = TypeVar("P", bound=Process)
+
+VARIABLES = {
+    "loki": ["BULKHEAD_LOKI_BIN"],
+    "tempo": ["BULKHEAD_TEMPO_BIN"],
+    "pyroscope": ["BULKHEAD_PYROSCOPE_BIN"],
+    "prometheus": ["BULKHEAD_PROMETHEUS_BIN", "BULKHEAD_PROMETHEUS"],
+    "prometheus-3": ["BULKHEAD_PROMETHEUS_3"],
+    "victoriametrics": ["BULKHEAD_VICTORIAMETRICS_BIN"],
+    "victorialogs": ["BULKHEAD_VICTORIALOGS_BIN"],
+    "jaeger": ["BULKHEAD_JAEGER_BIN"],
+    "otelcol": ["BULKHEAD_OTELCOL_BIN"],
+    "otelcol-connections": ["BULKHEAD_OTELCOL_CONNECTIONS_BIN"],
+    "otelcol-converted": ["BULKHEAD_OTELCOL_CONVERTED_BIN"],
+    "otelcol-tailsampling": ["BULKHEAD_OTELCOL_TAILSAMPLING_BIN"],
+    "otelcol-transform": ["BULKHEAD_OTELCOL_TRANSFORM_BIN"],
+    "nginx": ["BULKHEAD_NGINX_BIN"],
+    "rsyslog": ["BULKHEAD_RSYSLOG_BIN"],
+    "python": ["BULKHEAD_PYTHON_BIN"],
+    "sdk": ["BULKHEAD_SDK_PYTHON"],
+}
 
 
 def tool(name: str) -> str:
     if path := shutil.which(name):
         return path
-    raise Skipped(f"{name} is not installed")
+    pytest.skip(f"{name} is not installed")
 
 
 def download(*command: object, cwd: Path) -> None:
     if (result := run(*command, cwd=cwd)).returncode:
-        raise Skipped(f"{command[0]} failed: {' '.join((result.stdout + result.stderr).split())[-300:]}")
+        pytest.skip(f"{command[0]} failed: {' '.join((result.stdout + result.stderr).split())[-300:]}")
 
 
 @dataclass(frozen=True)
@@ -53,39 +79,69 @@ class Program:
         found = re.search(r"\d+\.\d+\.\d+", printed)
         return found[0] if found else "?"
 
+    def is_at_least(self, version: tuple[int, int]) -> bool:
+        return self.version == "?" or tuple(map(int, self.version.split("."))) >= version
+
+
+@cache
+def installed(server: str) -> list[Program]:
+    """Returns the executables that the environment names."""
+    paths = [Path(os.environ[name]).absolute() for name in VARIABLES[server] if os.environ.get(name)]
+    for path in paths:
+        expect(os.access(path, os.X_OK), f"{path}, named by {' or '.join(VARIABLES[server])}, is not executable")
+    return [Program(server, path) for path in paths]
+
+
+def requires(*servers: str) -> pytest.MarkDecorator:
+    missing = [VARIABLES[server][0] for server in servers if not installed(server)]
+    return pytest.mark.skipif(bool(missing), reason=f"{', '.join(missing)} is not set")
+
+
+def scenario(
+    *servers: str, since: tuple[int, int] = (0, 0), short: bool = False, needs: Sequence[str] = ()
+) -> pytest.MarkDecorator:
+    """Runs a test with each installed version of each server as `trial.program`. `needs` names further programs."""
+    cases = []
+    for server in servers:
+        marks = [requires(server, *needs), *[pytest.mark.short] * short]
+        programs = {program.version: program for program in installed(server) if program.is_at_least(since)}
+        cases += [pytest.param(program, id=f"{server}-{program.version}", marks=marks) for program in programs.values()]
+        if not programs:
+            too_old = pytest.mark.skipif(True, reason="the scenario is for another version")
+            cases.append(pytest.param(None, id=server, marks=[*marks, too_old]))
+    return pytest.mark.parametrize("trial", cases, indirect=True)
+
 
 class Stage:
-    """The state that all scenarios share. With `short`, faults last only until the gateway has reported them."""
+    """The state that the scenarios of one process share.
 
-    def __init__(self, gateway: Path, directory: Path, short: bool) -> None:
-        self.gateway, self.directory, self.short = gateway, directory, short
+    With BULKHEAD_SHORT=1, faults last only until the gateway has reported them.
+    """
+
+    def __init__(self, gateway: Path, directory: Path) -> None:
+        self.gateway, self.directory, self.short = gateway, directory, os.environ.get("BULKHEAD_SHORT") == "1"
         self.cleanup = ExitStack()
         self.shared: dict[Path, Tenants] = {}
-        self.lock = threading.Lock()
+        self.numbers = count()
 
     def server(self, kind: type[S], program: Program) -> S:
-        """Returns the process that all scenarios share for this program."""
-        with self.lock:
-            known = self.shared.get(program.path)
-            if known is None:
-                known = self.cleanup.enter_context(kind(program.path, self.directory / program.server)).start()
-                self.shared[program.path] = known
+        """Returns the process that the scenarios share for this program."""
+        if program.path not in self.shared:
+            server = kind(program.path, self.directory / program.server)
+            self.shared[program.path] = self.cleanup.enter_context(server).start()
+        known = self.shared[program.path]
         assert isinstance(known, kind)
-        known.wait_ready()
-        return known
+        return known.wait_ready()
 
 
 class Trial:
     """One run of a scenario. `name` is also its tenant."""
 
-    def __init__(self, stage: Stage, program: Program, programs: Mapping[str, Program], name: str) -> None:
-        self.stage, self.program, self.programs, self.name = stage, program, programs, name
-        self.directory = stage.directory / f"{name}-{program.server}-{program.version}"
+    def __init__(self, stage: Stage, program: Program, name: str) -> None:
+        self.stage, self.program, self.name = stage, program, name
+        self.programs = {server: installed(server)[0] for server in VARIABLES if installed(server)}
+        self.directory = stage.directory / str(next(stage.numbers))
         self.cleanup = ExitStack()
-        # These measurements are printed with the result.
-        self.figures: list[str] = []
-        # The scenario ran without these servers, which are reported as skipped.
-        self.missing: set[str] = set()
 
     def keep(self, process: P) -> P:
         """Stops the process when the scenario finishes."""
@@ -100,45 +156,6 @@ class Trial:
         number = sum(1 for _ in self.directory.glob("gateway*"))
         gateway = Gateway(self.stage.gateway, self.directory / f"gateway{number}", send=send, **more)
         return self.keep(gateway).start().wait_ready()
-
-
-@dataclass(frozen=True)
-class Scenario:
-    """A test of one server. `since` and `before` limit it to a range of versions."""
-
-    server: str
-    run: Callable[[Trial], None]
-    since: tuple[int, int] = (0, 0)
-    before: tuple[int, int] = (99, 0)
-    short: bool = False
-    needs: tuple[str, ...] = ()
-
-    @property
-    def name(self) -> str:
-        return self.run.__name__
-
-    def applies_to(self, version: str) -> bool:
-        number = tuple(int(part) for part in re.findall(r"\d+", version)[:2])
-        return not number or self.since <= number < self.before
-
-
-SCENARIOS: list[Scenario] = []
-
-
-def scenario(
-    server: str,
-    since: tuple[int, int] = (0, 0),
-    before: tuple[int, int] = (99, 0),
-    short: bool = False,
-    needs: tuple[str, ...] = (),
-) -> Callable[[Callable[[Trial], None]], Callable[[Trial], None]]:
-    """Registers a function as a scenario. `needs` lists the programs that it requires; the default is `server`."""
-
-    def register(test: Callable[[Trial], None]) -> Callable[[Trial], None]:
-        SCENARIOS.append(Scenario(server, test, since, before, short, needs))
-        return test
-
-    return register
 
 
 class Application:

@@ -12,11 +12,12 @@ import time
 from itertools import pairwise
 from pathlib import Path
 
-from records import HOUR, Line, accept, logs, now
-from servers import MEASURED, Loki, UnlimitedLoki
 from testkit.net import HttpServer, Request, Response, request
 from testkit.programs import Gateway
 from testkit.wire import unsnappy
+
+from .records import HOUR, Line, accept, logs, now
+from .servers import MEASURED, Loki, UnlimitedLoki
 
 MARK, ONE_IN = "marked-as-bad", 10_000
 

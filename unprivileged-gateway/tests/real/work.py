@@ -13,14 +13,15 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from records import Line, accept, logs
-from servers import MEASURED, Loki, UnlimitedLoki
 from testkit.checks import expect_equal, wait_equal
 from testkit.loki_push import snappy, timestamp
 from testkit.net import request
 from testkit.process import cpu_seconds
 from testkit.programs import Gateway
 from testkit.wire import blob, text
+
+from .records import Line, accept, logs
+from .servers import MEASURED, Loki, UnlimitedLoki
 
 STREAMS, BATCH_LINES = 20, 500
 # `gateway` sends attributes as structured metadata, `alloy_json` sends them in the line, and `alloy` is simulated.
@@ -130,7 +131,7 @@ def main(program: Path, gateway: Path, directory: Path, arguments: list[str]) ->
     parser.add_argument("--rate", type=int, default=10_000, help="lines per second")
     parser.add_argument("--idle", type=int, default=20, help="seconds for which Loki's idle CPU time is measured")
     parser.add_argument("--profile", type=int, default=0, help="seconds to profile Loki, which adds some CPU time")
-    parser.add_argument("--out", type=Path, default=directory, help="directory of the profiles")
+    parser.add_argument("--out", type=Path, default=Path(), help="directory of the profiles")
     parser.add_argument("--only", choices=SENDERS)
     options = parser.parse_args(arguments)
     rows: dict[str, dict[str, float]] = {}

@@ -25,9 +25,9 @@ ELSEWHERE = {
         "profiles: pyroscope.ebpf -> pyroscope.write",
         "profiles: pyroscope.scrape -> pyroscope.write",
     ],
-    "the scenario of offered_metrics.py": ["metrics: receiver.otlp -> exporter.prometheus"],
+    "the scenario of test_offered_metrics.py": ["metrics: receiver.otlp -> exporter.prometheus"],
 }
-# A chain is left out for a signal if one of these expressions is found in `SIGNAL NAME`. `--left-out` runs those.
+# A chain is left out for a signal if one of these expressions is found in `SIGNAL NAME`.
 LEFT_OUT = {
     "sampler > connector": "The report names the additional series, but the case cannot tell them from the others.",
     r"(resource|filter|transform|sampling) > \S*k8sattributes": "The earlier step already sees the names of the pod.",

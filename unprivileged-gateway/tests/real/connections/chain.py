@@ -1,7 +1,7 @@
 """A case is a chain of components. This module writes it in the old syntax, and lists its connections.
 
 Settings and modelled records may contain `@name@`, which a run replaces with its addresses and directories. A chain has
-no branches, so the effect of one pipeline on another is not covered here, but in migration.py.
+no branches, so the effect of one pipeline on another is not covered here, but in test_migration.py.
 """
 
 import json

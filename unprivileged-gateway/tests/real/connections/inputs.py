@@ -13,11 +13,12 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from records import PROTOBUF_TYPE, SECOND, Line, Span, attributes
 from testkit.checks import expect_equal
 from testkit.net import JSON_TYPE, Json, fetch, request
 from testkit.process import output
 from testkit.wire import blob, double, fixed64, text, uint
+
+from ..records import PROTOBUF_TYPE, SECOND, Line, Span, attributes
 
 Values = Mapping[str, str]
 

@@ -16,12 +16,12 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from stage import Trial
 from testkit.checks import Failed, expect, wait_for
 from testkit.net import Json, free_port
 from testkit.process import Process, run
 from testkit.programs import Gateway, Probe, Prometheus
 
+from ..stage import Trial
 from .arrived import MOMENTARY, arrived
 from .chain import SIGNALS, Case, Record, collector_file
 from .collector import RECORDER, RELAY
@@ -95,7 +95,9 @@ class Side:
 
     def start_collector(self, config: Json) -> Process:
         file = self.write("collector.yaml", json.dumps(config))
-        collector = self.trial.keep(Process(self.trial.programs["otelcol"].path, self.directory, "--config", file))
+        collector = self.trial.keep(
+            Process(self.trial.programs["otelcol-connections"].path, self.directory, "--config", file)
+        )
         collector.start()
         wait_for("the Collector", lambda: "Everything is ready" in collector.expect_running().log.read_text())
         return collector
@@ -104,7 +106,7 @@ class Side:
         case = self.case
         if case.program == "prometheus":
             config = json.loads(self.fill(case.text().replace('"role"', '"api_server": "@api@", "role"')))
-            with Prometheus(self.trial.programs["prometheus"].path, self.directory, config=config).start() as server:
+            with Prometheus(self.trial.programs["prometheus-3"].path, self.directory, config=config).start() as server:
                 wait_for("two scrapes of Prometheus", lambda: server.expect_running() and self.has_scraped_twice())
         elif real := [part.real for part in case.parts if part.real]:
             collector = self.start_collector(

@@ -1,4 +1,4 @@
-// Prints a login with the password in its argument. secrets_in_logs.py describes the output.
+// Prints a login with the password in its argument. test_secrets_in_logs.py describes the output.
 import java.io.StringWriter;
 import java.net.URLEncoder;
 import java.util.List;

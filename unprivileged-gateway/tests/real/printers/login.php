@@ -1,5 +1,5 @@
 <?php
-// Prints a login with the password in its argument. secrets_in_logs.py describes the output.
+// Prints a login with the password in its argument. test_secrets_in_logs.py describes the output.
 
 class Login
 {

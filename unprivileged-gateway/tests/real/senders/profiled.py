@@ -5,9 +5,7 @@ import time
 
 import pyroscope
 
-pyroscope.configure(  # type: ignore[attr-defined]
-    application_name="shop", server_address=sys.argv[1], tenant_id="north", upload_interval=1
-)
+pyroscope.configure(application_name="shop", server_address=sys.argv[1], tenant_id="north", upload_interval=1)
 while True:
     sum(range(500_000))
     time.sleep(0.05)

@@ -4,7 +4,8 @@ The gateway runs the output of `gateway convert` for Prometheus' configuration, 
 label `via`. Every case must give the same series on both sides, unless docs/internals/sources.md lists it, and
 every listed case must differ. Only the newest sample of each series is compared, without its timestamp.
 
-Usage, in the parent directory of this package: python3 -m differential GATEWAY PROMETHEUS
+test_differential.py runs this module as a program, because the cases of names.py need a process with its own
+namespaces. The arguments are GATEWAY PROMETHEUS DIRECTORY [--isolated], and the output is JSON.
 """
 
 import json
@@ -12,14 +13,13 @@ import os
 import re
 import subprocess
 import sys
-import tempfile
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from testkit.checks import Failed, wait_for
 from testkit.net import JSON_TYPE, Json, fetch, request
-from testkit.process import ENVIRONMENT, run
+from testkit.process import run
 from testkit.programs import Gateway, Prometheus, write_json
 
 from . import certificates, names, otlp, pages, responses
@@ -28,7 +28,13 @@ from .case import Case
 MANUAL = Path(__file__).parents[4] / "docs/internals/sources.md"
 # These depend on the moment of the scrape.
 NOT_COMPARED = {"scrape_duration_seconds", "scrape_series_added"}
-ISOLATED = "BULKHEAD_IN_NAMESPACES"
+GROUPS: dict[str, Callable[[Path], list[Case]]] = {
+    "TLS set-ups": certificates.cases,
+    "host names": names.cases,
+    "HTTP responses": lambda _: responses.cases(),
+    "pages and lists": pages.cases,
+    "OTLP requests": lambda _: otlp.cases(),
+}
 
 Series = dict[str, Json]
 
@@ -113,47 +119,15 @@ def compare(cases: list[Case], programs: list[Path], directory: Path, listed: se
             return faults
 
 
-def isolate() -> bool:
-    """Re-executes this program in new namespaces. Returns whether it runs in them."""
-    if os.environ.get(ISOLATED):
-        subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-        return True
-    unshare = ["unshare", "--net", "--mount", "--uts", *([] if os.geteuid() == 0 else ["--map-root-user"])]
-    if run(*unshare, "ip", "link", "set", "lo", "up").returncode == 0:
-        command = [*unshare, sys.executable, "-B", "-m", "differential", *sys.argv[1:]]
-        os.execvpe("unshare", command, {**ENVIRONMENT, ISOLATED: "1"})
-    print("SKIP differential test, host names: network and mount namespaces cannot be created")
-    return False
-
-
-def main() -> int:
-    if len(sys.argv) != 3:
-        sys.exit(__doc__)
-    is_isolated, listed = isolate(), listed_differences()
-    with tempfile.TemporaryDirectory(prefix="bulkhead-differential-") as name:
-        directory = Path(name)
-        groups = {
-            "TLS set-ups": certificates.cases(directory),
-            "host names": names.cases(directory) if is_isolated else [],
-            "HTTP responses": responses.cases(),
-            "pages and lists": pages.cases(directory),
-            "OTLP requests": otlp.cases(),
-        }
-        cases = [case for group in groups.values() for case in group]
-        faults = dict(compare(cases, [Path(path).absolute() for path in sys.argv[1:]], directory, listed))
+def main(gateway: Path, prometheus: Path, directory: Path, is_isolated: bool) -> Json:
+    """Returns the name, the expected `up` and the error of each case, by group."""
     if is_isolated:
-        faults |= dict.fromkeys(
-            listed - {case.name for case in cases}, "the manual lists it, but there is no such case"
-        )
-    for name, why in faults.items():
-        print(f"FAILED {name}: {why}")
-    for title, group in groups.items():
-        accepted, refused = ([case.name for case in group if case.is_up == is_up] for is_up in (True, False))
-        same = [sum(name not in listed and name not in faults for name in part) for part in (accepted, refused)]
-        print(f"{title}: {same[0]} of {len(accepted)} valid and {same[1]} of {len(refused)} invalid cases are equal")
-    print(f"test result: {'FAILED' if faults else 'ok'}. {len(cases) - len(faults)} passed; {len(faults)} failed")
-    return 1 if faults else 0
+        subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    groups = {title: make(directory) if is_isolated or title != "host names" else [] for title, make in GROUPS.items()}
+    cases = [case for group in groups.values() for case in group]
+    faults = compare(cases, [gateway, prometheus], directory, listed_differences())
+    return {title: [(one.name, one.is_up, faults.get(one.name)) for one in group] for title, group in groups.items()}
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    print(json.dumps(main(Path(sys.argv[1]), Path(sys.argv[2]), Path(sys.argv[3]), "--isolated" in sys.argv)))

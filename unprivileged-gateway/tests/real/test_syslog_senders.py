@@ -13,16 +13,18 @@ from dataclasses import dataclass
 from itertools import count, product
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import Self
 
 from testkit.backend import Backend
-from records import SECOND, now
-from stage import Trial, scenario, tool
 from testkit.checks import Failed, expect, expect_equal, wait_for
 from testkit.loki_push import Entry
 from testkit.net import Json, free_port
 from testkit.process import Server, certificate, output
 from testkit.programs import Gateway
 from testkit.rsyslog import Rsyslog, statement
+
+from .records import SECOND, now
+from .stage import Trial, scenario, tool
 
 MICROSECOND = 1000
 # RFC 3164 has no zone. The gateway is told the senders' zone, which has no daylight saving time, and runs in another.
@@ -156,11 +158,11 @@ def verify(trial: Trial, receiver: Backend, sent: list[tuple[Route, dict[str, ra
         wait_for("all messages", lambda: len(receiver.entries) >= len(sent) * len(MESSAGES), 40)
     found = [f"{one.name}: {text}" for one, at in sent for text in differences(one, receiver.of_job(one.name), at)]
     expect(not found, "\n    ".join([f"{len(found)} differences", *found]))
-    trial.figures.append(f"{len(receiver.entries)} messages in {len(sent)} ways had their text, time, level and labels")
+    print(f"{len(receiver.entries)} messages in {len(sent)} ways had their text, time, level and labels")
 
 
 @scenario("python", short=True)
-def syslog_from_logger(trial: Trial) -> None:
+def test_syslog_from_logger(trial: Trial) -> None:
     receiver, ways = trial.recorder(), routes(["rfc3164", "rfc5424"], "tcp")
     sent = []
     with paused(start_gateway(trial, receiver, ways)):
@@ -181,7 +183,7 @@ def certificates_of_rsyslog(trial: Trial) -> str:
 
 
 @scenario("rsyslog", short=True)
-def syslog_from_rsyslog(trial: Trial) -> None:
+def test_syslog_from_rsyslog(trial: Trial) -> None:
     receiver, ways = trial.recorder(), routes(list(TEMPLATES), "tcp", "tls")
     tls = certificates_of_rsyslog(trial)
     gateway, local = start_gateway(trial, receiver, ways), start_rsyslog(trial, ways, tls)
@@ -191,7 +193,7 @@ def syslog_from_rsyslog(trial: Trial) -> None:
 
 
 @scenario("rsyslog")
-def syslog_behind_haproxy(trial: Trial) -> None:
+def test_syslog_behind_haproxy(trial: Trial) -> None:
     """HAProxy connects from 127.0.0.2, so the sender's address can only come from its header."""
     receiver, ways = (
         trial.recorder(),
@@ -230,7 +232,7 @@ class SteadySender(threading.Thread):
                     client.sendto(f"<14>{APP}: {numbered(self.count)}".encode(), str(self.local))
                     self.count += 1
 
-    def __enter__(self) -> "SteadySender":
+    def __enter__(self) -> Self:
         self.start()
         return self
 
@@ -274,7 +276,7 @@ def restart_under_rsyslog(trial: Trial, how: signal.Signals) -> None:
     # rsyslog may notice the broken connection late, so a gap can extend beyond the restart.
     gaps = [lost.intersection(range(last, next(n for n in count(first) if n not in lost))) for last, first in around]
     expect_equal("messages lost apart from the restarts", lost.difference(*gaps), set())
-    trial.figures.append(
+    print(
         f"{restarts} x {how.name} at up to {BURST * 100:,} messages/s: {sender.count:,} sent, {len(lost):,} lost "
         f"({min(map(len, gaps))} to {max(map(len, gaps))} each time), {stored - len(texts):,} repeated by rsyslog, "
         f"{len(receiver.entries) - stored:,} repeated by the gateway"
@@ -282,10 +284,10 @@ def restart_under_rsyslog(trial: Trial, how: signal.Signals) -> None:
 
 
 @scenario("rsyslog", short=True)
-def syslog_while_killed(trial: Trial) -> None:
+def test_syslog_while_killed(trial: Trial) -> None:
     restart_under_rsyslog(trial, signal.SIGKILL)
 
 
 @scenario("rsyslog")
-def syslog_while_restarted(trial: Trial) -> None:
+def test_syslog_while_restarted(trial: Trial) -> None:
     restart_under_rsyslog(trial, signal.SIGTERM)

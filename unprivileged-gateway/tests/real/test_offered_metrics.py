@@ -6,15 +6,17 @@ import os
 import random
 import struct
 
-from migration import Move
-from records import SECOND, attributes, now
-from stage import Trial, scenario
+import pytest
 from testkit import net
-from testkit.checks import Skipped, expect, expect_equal, wait_equal, wait_for
+from testkit.checks import expect, expect_equal, wait_equal, wait_for
 from testkit.net import Json, fetch, free_address
 from testkit.process import output
 from testkit.programs import Prometheus
 from testkit.wire import blob, double, fixed64, packed, sint, text, uint, varint
+
+from .records import SECOND, attributes, now
+from .stage import Trial, scenario
+from .test_migration import Move
 
 DELTA, CUMULATIVE = 1, 2
 PROTOCOLS = {"text": "PrometheusText0.0.4", "open": "OpenMetricsText1.0.0", "protobuf": "PrometheusProto"}
@@ -78,8 +80,8 @@ def series(prometheus: Prometheus, side: str) -> set[str]:
     return {json.dumps([row["metric"], row.get("value", row.get("histogram"))[1]], sort_keys=True) for row in rows}
 
 
-@scenario("prometheus", needs=("prometheus", "otelcol-converted"), since=(3, 8))
-def offered_metrics_equal_the_collectors(trial: Trial) -> None:
+@scenario("prometheus", needs=["otelcol-converted"], since=(3, 8))
+def test_offered_metrics_equal_the_collectors(trial: Trial) -> None:
     moves = {side: Move(trial, "otelcol-offer.yml", trial.recorder(), side) for side in ("ours", "theirs")}
     ours, theirs = moves.values()
     gateway = ours.start()
@@ -107,7 +109,7 @@ def offered_metrics_equal_the_collectors(trial: Trial) -> None:
     gateway.stop()
     gateway.start().wait_ready()
     compare(3)
-    trial.figures.append(f"{len(series(prometheus, 'ours'))} series in three formats are equal, also after a restart")
+    print(f"{len(series(prometheus, 'ours'))} series in three formats are equal, also after a restart")
 
 
 def unusual_metrics(seed: int) -> bytes:
@@ -137,9 +139,9 @@ def unusual_metrics(seed: int) -> bytes:
 
 
 @scenario("python", short=True)
-def offered_metrics_are_valid_open_metrics(trial: Trial) -> None:
+def test_offered_metrics_are_valid_open_metrics(trial: Trial) -> None:
     if not (python := os.environ.get("BULKHEAD_SDK_PYTHON")):
-        raise Skipped("Prometheus' Python client is not installed")
+        pytest.skip("Prometheus' Python client is not installed")
     receiver, listener = free_address(), free_address()
     gateway = trial.gateway(
         {"prometheus": {"all": {"listen": listener}}}, receive={"remote_write": {"listen": receiver}}
@@ -161,4 +163,4 @@ def offered_metrics_are_valid_open_metrics(trial: Trial) -> None:
     expect_equal("the number of samples", int(output(python, "-c", count, page)), len(plain))
     for kind in ("counter", "histogram", "summary"):
         expect(f" {kind}\n" in page.read_text(), f"no {kind} has kept its type")
-    trial.figures.append(f"{len(plain)} samples")
+    print(f"{len(plain)} samples")

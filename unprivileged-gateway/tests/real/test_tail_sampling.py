@@ -10,11 +10,12 @@ import random
 import re
 from collections import defaultdict
 
-from stage import Trial, scenario
 from testkit.checks import expect, wait_for
 from testkit.net import JSON_TYPE, HttpServer, Json, Request, Response, fetch, free_port
 from testkit.process import Server
 from testkit.programs import write_json
+
+from .stage import Trial, scenario
 
 TRACES = 1_500
 WAIT = "4s"
@@ -130,7 +131,7 @@ def start_collector(trial: Trial, sampled: list[list[Json]], backend: str) -> st
 
 
 @scenario("otelcol-tailsampling", short=True)
-def policies_select_the_traces_of_the_collector(trial: Trial) -> None:
+def test_policies_select_the_traces_of_the_collector(trial: Trial) -> None:
     sampled = cases()
     spans: dict[str, set[tuple[bytes, bytes]]] = defaultdict(set)
 

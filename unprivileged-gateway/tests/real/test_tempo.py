@@ -3,12 +3,13 @@
 from collections import Counter
 from functools import partial
 
-from records import Span, accept, export, traces
-from servers import Tempo
-from stage import Trial, scenario
 from testkit.checks import expect_equal, wait_equal, wait_for
 from testkit.net import Json
 from testkit.programs import Gateway
+
+from .records import Span, accept, export, traces
+from .servers import Tempo
+from .stage import Trial, scenario
 
 DESTINATION = "otlp/t"
 
@@ -41,7 +42,7 @@ def pairs(count: int) -> list[Span]:
 
 
 @scenario("tempo", short=True)
-def traces_arrive_with_every_compression(trial: Trial) -> None:
+def test_traces_arrive_with_every_compression(trial: Trial) -> None:
     """Tempo compresses its response in the same way as the request."""
     tempo = trial.stage.server(Tempo, trial.program)
     for more in ({}, {"compression": "zstd"}, {"compression": "none"}, {"protocol": "http"}):
@@ -56,7 +57,7 @@ def traces_arrive_with_every_compression(trial: Trial) -> None:
 
 
 @scenario("tempo")
-def a_trace_is_found_by_search(trial: Trial) -> None:
+def test_a_trace_is_found_by_search(trial: Trial) -> None:
     tempo = trial.stage.server(Tempo, trial.program)
     spans = pairs(3)
     accept(to_tempo(trial, tempo), "traces", traces("search", spans))
@@ -84,10 +85,10 @@ def invalid_ids(trial: Trial, protocol: str) -> None:
 
 
 @scenario("tempo")
-def spans_beside_one_with_an_invalid_id_arrive_by_grpc(trial: Trial) -> None:
+def test_spans_beside_one_with_an_invalid_id_arrive_by_grpc(trial: Trial) -> None:
     invalid_ids(trial, "grpc")
 
 
 @scenario("tempo")
-def spans_beside_one_with_an_invalid_id_arrive_by_http(trial: Trial) -> None:
+def test_spans_beside_one_with_an_invalid_id_arrive_by_http(trial: Trial) -> None:
     invalid_ids(trial, "http")

@@ -3,13 +3,14 @@
 import signal
 import threading
 
-from records import HOUR, SECOND, accept, gauges, now
-from servers import VictoriaMetrics
-from stage import Trial, scenario
 from testkit.checks import expect, expect_equal, wait_equal, wait_for
 from testkit.net import HttpServer, Json, Request, Response, free_port
 from testkit.programs import Gateway, Prometheus
 from testkit.wire import blob, double, sint, text, uint, varint
+
+from .records import HOUR, SECOND, accept, gauges, now
+from .servers import VictoriaMetrics
+from .stage import Trial, scenario
 
 DESTINATION = "remote_write/p"
 WINDOW = {"tsdb": {"out_of_order_time_window": "30m"}}
@@ -41,7 +42,7 @@ class Shop:
 
 
 @scenario("prometheus", short=True)
-def a_scraped_target_and_otlp_metrics_are_found(trial: Trial) -> None:
+def test_a_scraped_target_and_otlp_metrics_are_found(trial: Trial) -> None:
     page = b"# HELP orders_total Orders.\n# TYPE orders_total counter\norders_total 7\n"
     with HttpServer(lambda _: Response(200, page)) as target:
         shop = Shop(trial, scrape=job("shop", target))
@@ -52,7 +53,7 @@ def a_scraped_target_and_otlp_metrics_are_found(trial: Trial) -> None:
 
 
 @scenario("prometheus")
-def a_sample_that_is_too_old_delays_no_other(trial: Trial) -> None:
+def test_a_sample_that_is_too_old_delays_no_other(trial: Trial) -> None:
     """With an out-of-order window, Prometheus before 2.50 returns 500 and stores nothing of the request."""
     old = f"# TYPE old gauge\nold 1 {(now() - 3 * HOUR) // 1_000_000}\n# TYPE good gauge\ngood 1\n".encode()
     with HttpServer(lambda _: Response(200, old)) as target:
@@ -67,7 +68,7 @@ def a_sample_that_is_too_old_delays_no_other(trial: Trial) -> None:
 
 
 @scenario("prometheus")
-def a_late_sample_is_left_to_the_receiver(trial: Trial) -> None:
+def test_a_late_sample_is_left_to_the_receiver(trial: Trial) -> None:
     shop = Shop(trial, WINDOW)
     shop.send(("late", 2.0, now()))
     shop.wait_samples("late", [2.0])
@@ -76,7 +77,7 @@ def a_late_sample_is_left_to_the_receiver(trial: Trial) -> None:
 
 
 @scenario("prometheus")
-def a_future_sample_does_not_block_current_samples(trial: Trial) -> None:
+def test_a_future_sample_does_not_block_current_samples(trial: Trial) -> None:
     """Prometheus 2 would accept the sample, and then reject all current ones."""
     shop = Shop(trial)
     shop.send(("future", 1.0, now() + 2 * HOUR))
@@ -87,7 +88,7 @@ def a_future_sample_does_not_block_current_samples(trial: Trial) -> None:
 
 
 @scenario("prometheus")
-def a_series_that_is_always_refused_costs_little(trial: Trial) -> None:
+def test_a_series_that_is_always_refused_costs_little(trial: Trial) -> None:
     series = "".join(f'stock{{item="{n}"}} 1\n' for n in range(1_000))
 
     def page(_: Request) -> Response:
@@ -120,7 +121,7 @@ def histogram_page() -> bytes:
 
 
 @scenario("prometheus", since=(3, 0))
-def omitted_histograms_leave_no_exemplars(trial: Trial) -> None:
+def test_omitted_histograms_leave_no_exemplars(trial: Trial) -> None:
     """With protocol 2, Prometheus rejects a series that has only exemplars."""
     with HttpServer(lambda _: Response(200, histogram_page(), PROTOBUF)) as target:
         shop = Shop(trial, more={"protocol": 2, "native_histograms": False}, scrape=job("shop", target))
@@ -132,12 +133,12 @@ def omitted_histograms_leave_no_exemplars(trial: Trial) -> None:
 
 
 @scenario("prometheus", short=True)
-def a_backlog_behind_newer_samples_is_replayed(trial: Trial) -> None:
+def test_a_backlog_behind_newer_samples_is_replayed(trial: Trial) -> None:
     backlog_behind_newer_samples(trial, restart=False)
 
 
 @scenario("prometheus")
-def a_backlog_behind_newer_samples_is_replayed_after_a_restart(trial: Trial) -> None:
+def test_a_backlog_behind_newer_samples_is_replayed_after_a_restart(trial: Trial) -> None:
     """The gateway cannot know whether it sent these samples before, and must not assume that it did."""
     backlog_behind_newer_samples(trial, restart=True)
 
@@ -201,7 +202,7 @@ def backlog_behind_newer_samples(trial: Trial, restart: bool) -> None:
         replay = behind.command("wal", "quarantine", "replay")
         expect_equal(f"the exit code of the replay ({replay.stdout}{replay.stderr})", replay.returncode, 0)
         expect_equal("samples after the replay", server.samples("stock"), [*range(scrapes), newer] * items)
-        trial.figures.append(f"{status['quarantined']} samples were quarantined and replayed")
+        print(f"{status['quarantined']} samples were quarantined and replayed")
 
 
 def only_protocol(number: int) -> tuple[str, ...]:
@@ -211,7 +212,7 @@ def only_protocol(number: int) -> tuple[str, ...]:
 
 
 @scenario("prometheus", since=(3, 0))
-def samples_arrive_by_protocol_2(trial: Trial) -> None:
+def test_samples_arrive_by_protocol_2(trial: Trial) -> None:
     server = trial.keep(Prometheus(trial.program.path, trial.directory / "prometheus", *only_protocol(2)))
     server.start().wait_ready()
     gateway = trial.gateway({"remote_write": {"p": {"url": server.push_url(), "protocol": 2}}})
@@ -228,9 +229,8 @@ def send_series(gateway: Gateway) -> None:
         accept(gateway, "metrics", gauges("web", [("level", value, begin + value * SECOND)]))
 
 
-@scenario("prometheus")
-@scenario("victoriametrics")
-def protocol_2_to_a_receiver_of_protocol_1_loses_nothing(trial: Trial) -> None:
+@scenario("prometheus", "victoriametrics")
+def test_protocol_2_to_a_receiver_of_protocol_1_loses_nothing(trial: Trial) -> None:
     """Prometheus 3 returns 415. Prometheus 2 and VictoriaMetrics return 204 and store nothing."""
     path, directory = trial.program.path, trial.directory / "receiver"
     is_prometheus = trial.program.server == "prometheus"

@@ -14,14 +14,16 @@ from collections.abc import Mapping
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+import pytest
 from testkit.backend import Backend, pairs
-from records import PROTOBUF_TYPE, SECOND, Line, Span, attributes, gauges, logs, now, resource, traces
-from stage import Trial, scenario
-from testkit.checks import Skipped, expect, expect_equal, wait_equal, wait_for
+from testkit.checks import expect, expect_equal, wait_equal, wait_for
 from testkit.net import JSON_TYPE, Json, fetch, free_port, request
 from testkit.process import Process, Server, run
 from testkit.programs import Gateway, Probe, write_json
 from testkit.wire import blob, fields, read_text, text, uint
+
+from .records import PROTOBUF_TYPE, SECOND, Line, Span, attributes, gauges, logs, now, resource, traces
+from .stage import Trial, scenario
 
 OLD_FILES = Path(__file__).with_name("old_files")
 HOST = socket.gethostname()
@@ -110,7 +112,7 @@ def span_with(values: Mapping[str, str], trace_id: bytes) -> bytes:
 
 
 @scenario("python", short=True)
-def converted_alloy_file_delivers_as_before(trial: Trial) -> None:
+def test_converted_alloy_file_delivers_as_before(trial: Trial) -> None:
     backend = trial.recorder()
     move = Move(trial, "shop.alloy", backend)
     move.write("orders/debug.log", "excluded")
@@ -153,7 +155,7 @@ def converted_alloy_file_delivers_as_before(trial: Trial) -> None:
 
 
 @scenario("python", short=True)
-def converted_promtail_file_delivers_as_before(trial: Trial) -> None:
+def test_converted_promtail_file_delivers_as_before(trial: Trial) -> None:
     backend = trial.recorder()
     move = Move(trial, "promtail.yml", backend)
     move.write("a/b/night.log", "01.03.2026 09:30 backup failed", "  disk full")
@@ -175,7 +177,7 @@ def converted_promtail_file_delivers_as_before(trial: Trial) -> None:
 
 
 @scenario("python", short=True)
-def converted_collector_pipelines_keep_their_own_rules(trial: Trial) -> None:
+def test_converted_collector_pipelines_keep_their_own_rules(trial: Trial) -> None:
     backend = trial.recorder()
     move = Move(trial, "otelcol-processors.yml", backend)
     token = "sixteen-characters"
@@ -206,7 +208,7 @@ def converted_collector_pipelines_keep_their_own_rules(trial: Trial) -> None:
 
 
 @scenario("otelcol-converted")
-def converted_processors_give_the_records_of_the_collector(trial: Trial) -> None:
+def test_converted_processors_give_the_records_of_the_collector(trial: Trial) -> None:
     backend = trial.recorder()
     ours, theirs = (Move(trial, "otelcol-edits.yml", backend, side) for side in ("ours", "theirs"))
     ours.start()
@@ -231,13 +233,13 @@ def converted_processors_give_the_records_of_the_collector(trial: Trial) -> None
         wait_equal(
             f"the {signal} that differ", lambda: {*decoded("ours", signal)} ^ {*decoded("theirs", signal)}, set()
         )
-        trial.figures.append(f"{len(decoded('ours', signal))} records of {signal} are equal in every field")
+        print(f"{len(decoded('ours', signal))} records of {signal} are equal in every field")
 
 
 @scenario("python", short=True)
-def printed_command_of_the_probe_reads_files_with_their_real_owners(trial: Trial) -> None:
+def test_printed_command_of_the_probe_reads_files_with_their_real_owners(trial: Trial) -> None:
     if os.geteuid() != 0:
-        raise Skipped("only root can start the probe as the report says")
+        pytest.skip("only root can start the probe as the report says")
     backend = trial.recorder()
     move = Move(trial, "promtail-system.yml", backend)
     container = f"containers/{'ab' * 32}"
@@ -272,7 +274,7 @@ def printed_command_of_the_probe_reads_files_with_their_real_owners(trial: Trial
 
 
 @scenario("prometheus", since=(3, 0), short=True)
-def converted_prometheus_file_writes_the_same_series(trial: Trial) -> None:
+def test_converted_prometheus_file_writes_the_same_series(trial: Trial) -> None:
     backend = trial.recorder()
     ours, theirs = (Move(trial, "prometheus.yml", backend, side) for side in ("ours", "theirs"))
     for move in ours, theirs:
@@ -293,11 +295,11 @@ def converted_prometheus_file_writes_the_same_series(trial: Trial) -> None:
     # Six targets have three series about the scrape and two of their own, of which one is dropped.
     wait_equal("the number of Prometheus' series", lambda: len(newest("theirs")), 29)
     wait_equal("the series that differ", lambda: newest("ours").items() ^ newest("theirs").items(), set())
-    trial.figures.append("29 series have the same tenant, labels and value")
+    print("29 series have the same tenant, labels and value")
 
 
 @scenario("otelcol", short=True)
-def converted_collector_file_sends_the_same_records(trial: Trial) -> None:
+def test_converted_collector_file_sends_the_same_records(trial: Trial) -> None:
     backend = trial.recorder()
     ours, theirs = (Move(trial, "otelcol-routes.yml", backend, side) for side in ("ours", "theirs"))
     theirs.start_old("otelcol", theirs.ports["otlp"], "--config", theirs.file, variables=("TENANT=shop",))
@@ -322,11 +324,11 @@ def converted_collector_file_sends_the_same_records(trial: Trial) -> None:
         expect_equal(f"the paths of {side}", paths, {*counts, "counts/v1/metrics"})
     for path in counts:
         expect_equal(f"the records at {path}", decoded("ours", path), decoded("theirs", path))
-    trial.figures.append(f"{sum(counts.values())} records at {len(counts)} paths are equal in every field")
+    print(f"{sum(counts.values())} records at {len(counts)} paths are equal in every field")
 
 
 @scenario("otelcol", short=True)
-def converted_collector_file_connects_a_collector_beside_the_gateway(trial: Trial) -> None:
+def test_converted_collector_file_connects_a_collector_beside_the_gateway(trial: Trial) -> None:
     backend = trial.recorder()
     move = Move(trial, "otelcol-beside.yml", backend)
     gateway = move.convert(code=4)

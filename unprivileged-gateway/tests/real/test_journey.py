@@ -8,16 +8,17 @@ that are only in memory. A killed gateway resends its last requests, and Tempo a
 from collections import Counter
 from functools import partial
 
-from loki import query as loki_streams
-from pyroscope import ticks
-from records import SECOND, ingest, now, pprof
-from servers import Loki, Pyroscope, Tempo
-from stage import Application, Trial, scenario
-from tempo import spans_of
 from testkit.checks import Failed, expect_equal, wait_equal
 from testkit.net import HttpServer, Request, Response
 from testkit.process import Process
 from testkit.programs import Gateway, Prometheus
+
+from .records import SECOND, ingest, now, pprof
+from .servers import Loki, Pyroscope, Tempo
+from .stage import Application, Trial, scenario
+from .test_loki import query as loki_streams
+from .test_pyroscope import ticks
+from .test_tempo import spans_of
 
 ORDERS = 200
 TENANT = "journey"
@@ -127,8 +128,8 @@ class Deployment:
         expect_equal("the number of traces that a search finds", len(found["traces"]), 5)
 
 
-@scenario("all", needs=("loki", "tempo", "pyroscope", "prometheus", "sdk"))
-def every_record_arrives_once_while_everything_is_killed(trial: Trial) -> None:
+@scenario("loki", needs=["tempo", "pyroscope", "prometheus", "sdk"])
+def test_every_record_arrives_once_while_everything_is_killed(trial: Trial) -> None:
     deployment = Deployment(trial)
     deployment.work()
     for server in deployment.backends():

@@ -11,12 +11,13 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from testkit.backend import Backend
-from records import SECOND
-from stage import Trial, download, scenario, tool
 from testkit.checks import expect, expect_equal, wait_for
 from testkit.loki_push import Entry
 from testkit.net import Json, free_address
 from testkit.process import Process
+
+from .records import SECOND
+from .stage import Trial, download, scenario, tool
 
 CONTENT_TYPES = {
     "winston-protobuf": "application/x-protobuf",
@@ -78,7 +79,7 @@ def verify(client: Client, receiver: Backend) -> str:
 
 
 @scenario("python", short=True)
-def push_while_killed(trial: Trial) -> None:
+def test_push_while_killed(trial: Trial) -> None:
     work = shutil.copytree(Path(__file__).with_name("pushers"), trial.directory / "pushers")
     download(tool("npm"), "install", "--no-audit", "--no-fund", "--ignore-scripts", "--prefer-offline", cwd=work)
     receiver, address, kills = trial.recorder(), free_address(), 2 if trial.stage.short else 20
@@ -93,4 +94,4 @@ def push_while_killed(trial: Trial) -> None:
     for client in clients:
         expect_equal(f"the exit code of {client.name}", client.stop(signal.SIGTERM), 0)
     wait_for("the backlog to drain", lambda: gateway.counts("loki/mock")[2] == 0)
-    trial.figures += [f"{kills} x SIGKILL", *(verify(client, receiver) for client in clients)]
+    print(f"{kills} x SIGKILL", *(verify(client, receiver) for client in clients), sep="\n")

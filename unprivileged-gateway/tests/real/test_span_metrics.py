@@ -6,13 +6,14 @@ Both get the same spans. The gateway sends remote write, and the Collector sends
 import math
 import random
 
-from records import PROTOBUF_TYPE, SECOND, accept, attributes, now
-from stage import Trial, scenario
 from testkit.checks import Failed, expect, expect_equal, wait_for
 from testkit.net import Json, fetch, free_port
 from testkit.process import Server
 from testkit.programs import Prometheus, write_json
 from testkit.wire import blob, fixed64, text, uint
+
+from .records import PROTOBUF_TYPE, SECOND, accept, attributes, now
+from .stage import Trial, scenario
 
 MS = SECOND // 1000
 REQUESTS, SPANS_PER_REQUEST = 60, 100
@@ -112,16 +113,16 @@ def compare(trial: Trial, ours: Json, theirs: Json, unit: int) -> None:
     series = wait_for("equal series", equal_series, 30, interval=0.5, retry_on=(Failed,))
     exemplars = expect_exemplars(servers[0], durations, unit)
     expect_equal("rejected samples", gateway.metric("bulkhead_quarantined_records_total"), 0)
-    trial.figures.append(f"{len(durations):,} spans gave {series:,} equal series, and {exemplars} exemplars")
+    print(f"{len(durations):,} spans gave {series:,} equal series, and {exemplars} exemplars")
 
 
-@scenario("prometheus", since=(3, 0), needs=("prometheus", "otelcol"))
-def span_metrics_equal_the_collectors_by_default(trial: Trial) -> None:
+@scenario("prometheus", since=(3, 0), needs=["otelcol"])
+def test_span_metrics_equal_the_collectors_by_default(trial: Trial) -> None:
     compare(trial, {"interval": "1s"}, {}, MS)
 
 
-@scenario("prometheus", since=(3, 0), needs=("prometheus", "otelcol"))
-def span_metrics_equal_the_collectors_with_dimensions_and_events(trial: Trial) -> None:
+@scenario("prometheus", since=(3, 0), needs=["otelcol"])
+def test_span_metrics_equal_the_collectors_with_dimensions_and_events(trial: Trial) -> None:
     buckets, names = ["500us", "10ms", "1s"], ["http.route", "http.status_code", "region"]
     common = {"namespace": "red", "exclude_dimensions": ["span.kind"]}
     ours = {"interval": "1s", "unit": "s", "buckets": buckets, "dimensions": names, "defaults": {"region": "none"}}

@@ -10,13 +10,14 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from nginx import COMMON_HTTP, COMMON_MAIN
-from servers import VictoriaLogs
-from stage import Application, Trial, scenario
 from testkit.checks import expect, expect_equal, wait_equal, wait_for
 from testkit.net import Json, free_address
 from testkit.process import Server
 from testkit.programs import Gateway, Prometheus
+
+from .nginx import COMMON_HTTP, COMMON_MAIN
+from .servers import VictoriaLogs
+from .stage import Application, Trial, scenario
 
 LOGS, METRICS = "loki/logs", "remote_write/metrics"
 ORDERS, REQUESTS = 1000, 2000
@@ -59,8 +60,8 @@ def stored_logs(server: VictoriaLogs) -> tuple[int, int]:
     return int(row["records"]), int(row["bytes"])
 
 
-@scenario("victorialogs", needs=("victorialogs", "prometheus", "nginx", "sdk"))
-def generated_rules_save_what_their_previews_said(trial: Trial) -> None:
+@scenario("victorialogs", needs=["prometheus", "nginx", "sdk"])
+def test_generated_rules_save_what_their_previews_said(trial: Trial) -> None:
     logs = trial.keep(VictoriaLogs(trial.program.path, trial.directory / "logs")).start().wait_ready()
     prometheus = Prometheus(trial.programs["prometheus"].path, trial.directory / "prometheus")
     trial.keep(prometheus).start().wait_ready()
@@ -129,7 +130,7 @@ def generated_rules_save_what_their_previews_said(trial: Trial) -> None:
     for unit, saving in saved.items():
         figure = f"{unit}: {saving:.4g} saved, and {promised[unit]:.4g} in the preview"
         expect(saving > 0 and math.isclose(saving, promised[unit], rel_tol=TOLERANCE), figure)
-        trial.figures.append(figure)
+        print(figure)
 
     held = 2 * (ORDERS + REQUESTS) - records
     # The window includes the first round, whose lines were all sent and must not be sent again.

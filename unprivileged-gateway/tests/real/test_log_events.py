@@ -11,12 +11,14 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from loggers import IN_ZONE, QUICK, RUNTIMES, Event, Log
+import pytest
 from testkit.backend import Backend
-from stage import Trial, scenario
-from testkit.checks import Failed, Skipped, expect, wait_for
+from testkit.checks import Failed, expect, wait_for
 from testkit.loki_push import Entry
 from testkit.programs import Gateway, Probe
+
+from .loggers import IN_ZONE, QUICK, RUNTIMES, Event, Log
+from .stage import Trial, scenario
 
 FORMS = ("file", "pod")
 ACCEPTED_LEVELS = {"fatal": {"fatal", "critical"}, "crash": {"error", "fatal", "critical"}}
@@ -77,7 +79,7 @@ def compare(log: Log, form: str, entries: list[Entry]) -> tuple[str, list[str]]:
 
 
 @scenario("python", short=True)
-def loggers(trial: Trial) -> None:
+def test_loggers(trial: Trial) -> None:
     # The users of the probe and of PostgreSQL cannot enter the scenario's directory.
     root = Path(trial.cleanup.enter_context(TemporaryDirectory()))
     work = shutil.copytree(Path(__file__).with_name("writers"), root / "work")
@@ -88,8 +90,8 @@ def loggers(trial: Trial) -> None:
             for log in runtime(work):
                 write_both_forms(log, root)
                 logs.append(log)
-        except Skipped as reason:
-            trial.figures.append(f"SKIP real loggers, {runtime.__name__}: {reason}")
+        except pytest.skip.Exception as reason:
+            print(f"SKIP real loggers, {runtime.__name__}: {reason}")
 
     receiver = trial.recorder()
     flags = ["--no-cpu", "--log-root", root / "pods", "--files", f"shop={root}/files/*.log"]
@@ -105,11 +107,11 @@ def loggers(trial: Trial) -> None:
         wait_for("all lines", lambda: has_all_text(receiver, logs), 40)
     probe.expect_running()
 
-    trial.figures.append(ROW.format("program", "read as", "events", "entries", "whole", "time", "level", "trace ID"))
+    print(ROW.format("program", "read as", "events", "entries", "whole", "time", "level", "trace ID"))
     differences: list[str] = []
     for log in logs:
         for form in FORMS:
             row, more = compare(log, form, entries_of(receiver, log, form))
-            trial.figures.append(row)
+            print(row)
             differences += more
     expect(not differences, "\n    ".join([f"{len(differences)} differences", *differences]))

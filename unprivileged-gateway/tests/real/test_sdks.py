@@ -6,14 +6,15 @@ import shutil
 import signal
 from pathlib import Path
 
-from nginx import PlainNginx
-from stage import Trial, download, scenario, tool
 from testkit.backend import Backend
 from testkit.checks import expect, expect_equal, wait_equal, wait_for
 from testkit.net import HttpServer, Request, Response, free_address, free_port, request
 from testkit.process import Process, output
 from testkit.programs import Gateway
 from testkit.wire import fields, read_text
+
+from .nginx import PlainNginx
+from .stage import Trial, download, scenario, tool
 
 PUSH = "/push.v1.PusherService/Push"
 PYTHON_SDK = "pyroscope-io==2.0.1"
@@ -32,7 +33,7 @@ def with_node_modules(trial: Trial) -> Path:
 
 
 @scenario("nginx")
-def a_web_page_sends_through_the_proxy_of_its_own_host(trial: Trial) -> None:
+def test_a_web_page_sends_through_the_proxy_of_its_own_host(trial: Trial) -> None:
     chromium, work = tool("chromium"), with_node_modules(trial)
     output(tool("npx"), "esbuild", "--bundle", "page.mjs", "--outfile=site/page.js", cwd=work)
     (work / "site/index.html").write_text('<script src="page.js"></script>')
@@ -94,7 +95,7 @@ def to_pyroscope(backend: Backend) -> dict[str, object]:
 
 
 @scenario("python")
-def profiles_of_the_python_sdk_arrive_unchanged(trial: Trial) -> None:
+def test_profiles_of_the_python_sdk_arrive_unchanged(trial: Trial) -> None:
     work = shutil.copytree(Path(__file__).with_name("senders"), trial.directory / "senders")
     download(trial.program.path, "-m", "pip", "install", "--quiet", "--target=.", PYTHON_SDK, cwd=work)
     backend, address = trial.recorder(), free_address()
@@ -115,11 +116,11 @@ def profiles_of_the_python_sdk_arrive_unchanged(trial: Trial) -> None:
         return sum(profile not in arrived for profile in sent)
 
     wait_equal("the missing profiles", missing, 0)
-    trial.figures.append(f"{len(sent)} of {len(sent)} profiles have arrived")
+    print(f"{len(sent)} of {len(sent)} profiles have arrived")
 
 
 @scenario("python")
-def profiles_of_the_nodejs_sdk_are_pushed_and_pulled(trial: Trial) -> None:
+def test_profiles_of_the_nodejs_sdk_are_pushed_and_pulled(trial: Trial) -> None:
     work, backend, port = with_node_modules(trial), trial.recorder(), free_port()
     target = {"targets": [f"127.0.0.1:{port}"], "types": ["cpu", "memory"], "paths": {"memory": "/debug/pprof/heap"}}
     trial.keep(Process(tool("node"), work, "profiled.mjs", "serve", port, name="served")).start()
@@ -132,4 +133,4 @@ def profiles_of_the_nodejs_sdk_are_pushed_and_pulled(trial: Trial) -> None:
         return {labels["__name__"] for _, body in backend.bodies(PUSH) for labels, _ in pushed_profiles(body)}
 
     wait_equal("the pulled types", pulled, {"process_cpu", "memory"})
-    trial.figures.append(f"{len(sent)} of {len(sent)} pushes have arrived")
+    print(f"{len(sent)} of {len(sent)} pushes have arrived")

@@ -2,11 +2,12 @@
 
 from collections import Counter
 
-from records import HOUR, Line, accept, export, logs, now
-from servers import Loki
-from stage import Trial, scenario
 from testkit.checks import expect_equal, wait_equal, wait_for
 from testkit.net import Json
+
+from .records import HOUR, Line, accept, export, logs, now
+from .servers import Loki
+from .stage import Trial, scenario
 
 DESTINATION = "loki/l"
 # These limits make Loki throttle a busy stream.
@@ -63,7 +64,7 @@ class Shop:
 
 
 @scenario("loki", short=True)
-def lines_labels_and_metadata_are_found(trial: Trial) -> None:
+def test_lines_labels_and_metadata_are_found(trial: Trial) -> None:
     shop = Shop(trial)
     lines = [Line(f"order {n}", attributes={"user.id": f"u{n}"}, trace_id=bytes([n + 1] * 16)) for n in range(50)]
     shop.send("web", lines)
@@ -76,7 +77,7 @@ def lines_labels_and_metadata_are_found(trial: Trial) -> None:
 
 
 @scenario("loki")
-def attributes_without_ascii_letters_are_delivered(trial: Trial) -> None:
+def test_attributes_without_ascii_letters_are_delivered(trial: Trial) -> None:
     """Loki returns 500 for a name that its own normalisation reduces to underscores."""
     shop = Shop(trial)
     odd = [
@@ -93,7 +94,7 @@ def attributes_without_ascii_letters_are_delivered(trial: Trial) -> None:
 
 
 @scenario("loki")
-def one_request_larger_than_lokis_inner_limit_is_delivered(trial: Trial) -> None:
+def test_one_request_larger_than_lokis_inner_limit_is_delivered(trial: Trial) -> None:
     """Messages between Loki's components are limited to 4 MiB."""
     shop = Shop(trial)
     lines = [Line(f"{n:05} {'x' * 994}") for n in range(9_000)]
@@ -103,14 +104,14 @@ def one_request_larger_than_lokis_inner_limit_is_delivered(trial: Trial) -> None
 
 
 @scenario("loki")
-def a_limited_stream_loses_nothing_and_delays_no_other(trial: Trial) -> None:
+def test_a_limited_stream_loses_nothing_and_delays_no_other(trial: Trial) -> None:
     """Loki returns 204 despite dropped lines if the last stream of the push was not rate-limited."""
     shop = Shop(trial, **BUSY, shard_streams={"enabled": False})
     limited_stream(shop)
 
 
 @scenario("loki")
-def a_limited_stream_that_loki_shards_loses_nothing(trial: Trial) -> None:
+def test_a_limited_stream_that_loki_shards_loses_nothing(trial: Trial) -> None:
     limited_stream(Shop(trial, **BUSY))
 
 
@@ -126,7 +127,7 @@ def limited_stream(shop: Shop) -> None:
 
 
 @scenario("loki")
-def one_request_above_the_burst_of_a_tenant_is_delivered(trial: Trial) -> None:
+def test_one_request_above_the_burst_of_a_tenant_is_delivered(trial: Trial) -> None:
     shop = Shop(trial, ingestion_rate_mb=0.5, ingestion_burst_size_mb=1)
     lines = [Line(f"{n:05} {'x' * 994}") for n in range(2_500)]
     shop.send("burst", lines)
@@ -137,7 +138,7 @@ def one_request_above_the_burst_of_a_tenant_is_delivered(trial: Trial) -> None:
 
 
 @scenario("loki")
-def a_loki_without_structured_metadata_gets_the_lines(trial: Trial) -> None:
+def test_a_loki_without_structured_metadata_gets_the_lines(trial: Trial) -> None:
     shop = Shop(trial, allow_structured_metadata=False)
     lines = [Line(f"order {n}", attributes={"user.id": "7"}) for n in range(40)]
     shop.send("web", lines)
@@ -146,7 +147,7 @@ def a_loki_without_structured_metadata_gets_the_lines(trial: Trial) -> None:
 
 
 @scenario("loki")
-def lines_of_a_blocked_tenant_stay_in_the_backlog(trial: Trial) -> None:
+def test_lines_of_a_blocked_tenant_stay_in_the_backlog(trial: Trial) -> None:
     """By default Loki returns HTTP 260 for a blocked tenant, which most clients treat as success."""
     shop = Shop(trial, block_ingestion_until="2060-01-01T00:00:00Z")
     lines = [Line(f"order {n}") for n in range(7)]
@@ -160,7 +161,7 @@ def lines_of_a_blocked_tenant_stay_in_the_backlog(trial: Trial) -> None:
 
 
 @scenario("loki")
-def only_the_line_that_breaks_a_limit_is_quarantined(trial: Trial) -> None:
+def test_only_the_line_that_breaks_a_limit_is_quarantined(trial: Trial) -> None:
     shop = Shop(trial, reject_old_samples_max_age="24h")
     good = [Line(f"order {n}") for n in range(10)]
     shop.send("old", [*good, Line("too old", at=now() - 30 * HOUR)])
@@ -176,7 +177,7 @@ def only_the_line_that_breaks_a_limit_is_quarantined(trial: Trial) -> None:
 
 
 @scenario("loki")
-def a_line_is_delivered_from_quarantine_once_loki_accepts_it(trial: Trial) -> None:
+def test_a_line_is_delivered_from_quarantine_once_loki_accepts_it(trial: Trial) -> None:
     shop = Shop(trial, max_line_size="1KB")
     lines = [*(Line(f"order {n}") for n in range(10)), Line("x" * 2_000)]
     shop.send("long", lines)
@@ -188,7 +189,7 @@ def a_line_is_delivered_from_quarantine_once_loki_accepts_it(trial: Trial) -> No
 
 
 @scenario("loki")
-def otlp_records_beside_one_with_an_invalid_id_are_delivered(trial: Trial) -> None:
+def test_otlp_records_beside_one_with_an_invalid_id_are_delivered(trial: Trial) -> None:
     """Loki's OTLP endpoint refuses a whole request if one ID has an invalid length."""
     loki = trial.stage.server(Loki, trial.program)
     url = loki.url("/otlp")

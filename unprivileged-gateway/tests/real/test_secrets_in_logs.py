@@ -8,10 +8,12 @@ import re
 from collections.abc import Callable
 from pathlib import Path
 
-from records import Line, accept, logs
-from stage import Trial, scenario, tool
-from testkit.checks import Skipped, expect, wait_equal
+import pytest
+from testkit.checks import expect, wait_equal
 from testkit.process import output
+
+from .records import Line, accept, logs
+from .stage import Trial, scenario, tool
 
 PRINTERS = Path(__file__).with_name("printers")
 RULES = [
@@ -74,14 +76,14 @@ def mistake(sent: str, received: str) -> str:
 
 
 @scenario("python")
-def secrets_in_logs(trial: Trial) -> None:
+def test_secrets_in_logs(trial: Trial) -> None:
     trial.directory.mkdir(parents=True, exist_ok=True)
     texts: list[tuple[str, str]] = []
     for language in LANGUAGES:
         try:
             texts += printed(language.__name__, language(trial.directory))
-        except Skipped as reason:
-            trial.figures.append(f"SKIP secrets in logs, {language.__name__}: {reason}")
+        except pytest.skip.Exception as reason:
+            print(f"SKIP secrets in logs, {language.__name__}: {reason}")
 
     receiver = trial.recorder()
     gateway = trial.gateway(receiver.send, process=RULES)
@@ -95,8 +97,8 @@ def secrets_in_logs(trial: Trial) -> None:
         if found := mistake(text, entry.text):
             report = f"{form}: {found}: {text!r} became {entry.text!r}"
             if form in NAMELESS:
-                trial.figures.append(f"LIMIT {report}")
+                print(f"LIMIT {report}")
             else:
                 wrong.append(report)
-    trial.figures.append(f"{len(texts)} texts in {len(dict(texts))} forms")
+    print(f"{len(texts)} texts in {len(dict(texts))} forms")
     expect(not wrong, "\n    ".join([f"{len(wrong)} texts are redacted wrongly", *wrong]))

@@ -5,13 +5,14 @@ import random
 import time
 from collections.abc import Callable
 
-from records import PROTOBUF_TYPE, accept, attributes, now, resource
-from stage import Trial, scenario
 from testkit.checks import expect, expect_equal, wait_equal, wait_for
 from testkit.net import HttpServer, Json, Request, Response, fetch, free_port
 from testkit.process import Server
 from testkit.programs import Gateway, Prometheus, write_json
 from testkit.wire import blob, fixed64, text, uint
+
+from .records import PROTOBUF_TYPE, accept, attributes, now, resource
+from .stage import Trial, scenario
 
 REQUESTS, RECORDS_PER_REQUEST = 50, 200
 # Each metric has a condition in OTTL, and its dimensions.
@@ -67,8 +68,8 @@ def add_deltas(request: Json, counts: Counts) -> None:
                 counts[key] = counts.get(key, 0) + int(point["asInt"])
 
 
-@scenario("prometheus", needs=("prometheus", "otelcol-transform"))
-def counts_of_logs_equal_the_collectors(trial: Trial) -> None:
+@scenario("prometheus", needs=["otelcol-transform"])
+def test_counts_of_logs_equal_the_collectors(trial: Trial) -> None:
     expected: Counts = {}
 
     def respond(request: Request) -> Response:
@@ -98,7 +99,7 @@ def counts_of_logs_equal_the_collectors(trial: Trial) -> None:
 
     expect_equal("the Collector's metrics", {key[0] for key in expected}, COUNTS.keys())
     wait_equal("the counts", found, expected)
-    trial.figures.append(f"{REQUESTS * RECORDS_PER_REQUEST:,} log records gave {len(expected)} equal series")
+    print(f"{REQUESTS * RECORDS_PER_REQUEST:,} log records gave {len(expected)} equal series")
 
 
 class Target:
@@ -139,7 +140,7 @@ def start_members(trial: Trial, prometheus: Prometheus, addresses: list[str]) ->
 
 
 @scenario("prometheus")
-def sums_have_the_rates_and_quantiles_of_their_inputs(trial: Trial) -> None:
+def test_sums_have_the_rates_and_quantiles_of_their_inputs(trial: Trial) -> None:
     """Prometheus scrapes the originals itself. Every third target restarts twice, and a member leaves between."""
     targets = [Target(number) for number in range(TARGETS)]
     addresses = [trial.cleanup.enter_context(HttpServer(target.respond)).address for target in targets]
@@ -169,6 +170,6 @@ def sums_have_the_rates_and_quantiles_of_their_inputs(trial: Trial) -> None:
         rows = [prometheus.query(expression.replace("JOB", job), time=end) for job in ("summed", "original")]
         ours, theirs = (float(row[0]["value"][1]) for row in rows)
         expect(math.isclose(ours, theirs, rel_tol=TOLERANCE), f"{name} is {ours} for the sums, and {theirs} otherwise")
-        trial.figures.append(f"{name} differs by {ours / theirs - 1:+.2%}")
+        print(f"{name} differs by {ours / theirs - 1:+.2%}")
     series = prometheus.query(f'count_over_time(work_total{{job="summed"}}[{window}])', time=end)
     expect_equal("the number of summed series", len(series), 1)

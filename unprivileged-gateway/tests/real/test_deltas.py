@@ -6,12 +6,13 @@ import time
 from itertools import pairwise
 from pathlib import Path
 
-from nginx import PlainNginx
-from stage import Trial, scenario
 from testkit.checks import expect, expect_equal, wait_equal, wait_for
 from testkit.net import Json, free_address
 from testkit.process import ENVIRONMENT
 from testkit.programs import Gateway, Prometheus
+
+from .nginx import PlainNginx
+from .stage import Trial, scenario
 
 MEMBERS = 4
 EXPORTS_PER_STEP = 12
@@ -59,8 +60,8 @@ class Sender:
             time.sleep(INTERVAL_S)  # This is the interval of the exports.
 
 
-@scenario("prometheus", since=(3, 0), needs=("prometheus", "nginx", "sdk"))
-def deltas_through_changing_members_are_counted_once(trial: Trial) -> None:
+@scenario("prometheus", since=(3, 0), needs=["nginx", "sdk"])
+def test_deltas_through_changing_members_are_counted_once(trial: Trial) -> None:
     """nginx passes each request to the next member that accepts a connection."""
     prometheus = trial.keep(Prometheus(trial.program.path, trial.directory / "prometheus")).start().wait_ready()
     members = create_members(trial, prometheus)
@@ -91,4 +92,4 @@ def deltas_through_changing_members_are_counted_once(trial: Trial) -> None:
     rows: Json = prometheus.query("sum(increase(orders_total[1h]))")
     extrapolated = float(rows[0]["value"][1])
     expect(abs(extrapolated - 10 * sender.exports) <= 10 * MEMBERS, f"`increase()` gives {extrapolated}")
-    trial.figures.append(f"{10 * sender.exports} were sent and stored, and `sum(increase())` gives {extrapolated:.0f}")
+    print(f"{10 * sender.exports} were sent and stored, and `sum(increase())` gives {extrapolated:.0f}")

@@ -3,14 +3,15 @@
 import time
 from functools import partial
 
-from destinations import SERVERS, Destination, Shop, send_section, start_destinations, start_nginx
-from nginx import Fault, Nginx
-from servers import Victoria
-from stage import Trial, scenario
 from testkit.checks import Failed, expect_equal, wait_equal
 from testkit.net import Json
 from testkit.process import certificate
 from testkit.programs import Gateway
+
+from .destinations import SERVERS, Destination, Shop, send_section, start_destinations, start_nginx
+from .nginx import Fault, Nginx
+from .servers import Victoria
+from .stage import Trial, scenario
 
 FAULT_SECONDS = 60
 # The maximum time for the gateway to report a fault, and to deliver its backlog after the repair.
@@ -75,8 +76,8 @@ def run_fault(shop: Shop, nginx: Nginx, fault: Fault, seconds: float) -> str:
     )
 
 
-@scenario("all", short=True, needs=("nginx", "sdk", "prometheus"))
-def every_record_arrives_while_nginx_is_misconfigured(trial: Trial) -> None:
+@scenario("nginx", short=True, needs=["sdk", "prometheus"])
+def test_every_record_arrives_while_nginx_is_misconfigured(trial: Trial) -> None:
     """Each fault follows successful deliveries, which is when a gateway is most likely to blame the records."""
     destinations = start_destinations(trial, every_server=True)
     nginx = start_nginx(trial, destinations)
@@ -85,18 +86,19 @@ def every_record_arrives_while_nginx_is_misconfigured(trial: Trial) -> None:
     wait_equal("the backlogs to drain before the first fault", shop.backlogs, {})
     for fault in Fault:
         try:
-            trial.figures.append(run_fault(shop, nginx, fault, 0 if trial.stage.short else FAULT_SECONDS))
+            print(run_fault(shop, nginx, fault, 0 if trial.stage.short else FAULT_SECONDS))
         except Failed as failure:
             raise Failed(f"when {fault.value}: {failure}") from failure
     for destination in destinations:
         found = shop.find_all(destination)
         repeated = found.total() - len(found)
         label = f"{destination.name} ({destination.version})"
-        trial.figures.append(f"{label}: all {len(found)} records found, {repeated} repeated")
+        print(f"{label}: all {len(found)} records found, {repeated} repeated")
     expect_equal("quarantine", shop.gateway.quarantine(), [])
 
 
-def a_wrong_path_is_repaired_by_a_reload(trial: Trial) -> None:
+@scenario("victoriametrics", "victorialogs", needs=["sdk"])
+def test_a_wrong_path_is_repaired_by_a_reload(trial: Trial) -> None:
     """VictoriaMetrics and VictoriaLogs return 400 for an unknown path, as other backends do for an invalid record."""
     destinations = start_destinations(trial)
     shop = Shop(trial, destinations, {one.name: one.settings(wrong_path(one.direct())) for one in destinations})
@@ -115,7 +117,8 @@ def wrong_path(url: str) -> str:
     return f"{url}/wrong"
 
 
-def check_accepts_the_right_settings_and_finds_wrong_ones(trial: Trial) -> None:
+@scenario(*SERVERS, short=True, needs=["nginx"])
+def test_check_accepts_the_right_settings_and_finds_wrong_ones(trial: Trial) -> None:
     """`gateway check` exits with 0 only if the backend would accept a push, and it stores nothing there."""
     destinations = start_destinations(trial)
     nginx = start_nginx(trial, destinations)
@@ -149,9 +152,3 @@ def check_accepts_the_right_settings_and_finds_wrong_ones(trial: Trial) -> None:
         raise Failed("\n  ".join(["`gateway check` is wrong in these cases:", *errors]))
     for one in destinations:
         expect_equal(f"records in {one.name}", one.query(), [])
-
-
-for server in SERVERS:
-    scenario(server, short=True, needs=(server, "nginx"))(check_accepts_the_right_settings_and_finds_wrong_ones)
-for server in ("victoriametrics", "victorialogs"):
-    scenario(server, needs=(server, "sdk"))(a_wrong_path_is_repaired_by_a_reload)

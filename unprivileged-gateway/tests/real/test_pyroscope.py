@@ -3,13 +3,14 @@
 import json
 from pathlib import Path
 
-from records import HOUR, ingest, now, pprof
-from servers import Pyroscope
-from stage import Trial, scenario
 from testkit.checks import expect, wait_equal, wait_for
 from testkit.net import HttpServer, Json, Response
 from testkit.process import output
 from testkit.programs import Gateway
+
+from .records import HOUR, ingest, now, pprof
+from .servers import Pyroscope
+from .stage import Trial, scenario
 
 DESTINATION = "pyroscope/p"
 CPU = "process_cpu:cpu:nanoseconds:cpu:nanoseconds"
@@ -36,14 +37,14 @@ def wait_ticks(server: Pyroscope, trial: Trial, service: str, expected: int) -> 
 
 
 @scenario("pyroscope", short=True)
-def a_profile_of_an_sdk_is_found(trial: Trial) -> None:
+def test_a_profile_of_an_sdk_is_found(trial: Trial) -> None:
     server, gateway = to_pyroscope(trial)
     ingest(gateway, "shop", pprof(1_000))
     wait_ticks(server, trial, "shop", 1_000)
 
 
 @scenario("pyroscope")
-def profiles_that_pyroscope_rejects_delay_no_other(trial: Trial) -> None:
+def test_profiles_that_pyroscope_rejects_delay_no_other(trial: Trial) -> None:
     """This endpoint returns 422 with the code `unknown` for every profile that it rejects."""
     server, gateway = to_pyroscope(trial)
     ingest(gateway, "old", pprof(1_000, at=now() - 2 * HOUR))
@@ -55,7 +56,7 @@ def profiles_that_pyroscope_rejects_delay_no_other(trial: Trial) -> None:
 
 
 @scenario("pyroscope")
-def a_profile_above_the_burst_of_pyroscope_delays_no_other(trial: Trial) -> None:
+def test_a_profile_above_the_burst_of_pyroscope_delays_no_other(trial: Trial) -> None:
     """Pyroscope always returns 429 for such a profile, just as it does for an ordinary rate limit."""
     server, gateway = to_pyroscope(trial)
     ingest(gateway, "large", pprof(1_000, padding=3_000_000))
@@ -76,7 +77,7 @@ def a_profile_above_the_burst_of_pyroscope_delays_no_other(trial: Trial) -> None
 
 
 @scenario("pyroscope")
-def profiles_pushed_together_with_an_old_one_count_once(trial: Trial) -> None:
+def test_profiles_pushed_together_with_an_old_one_count_once(trial: Trial) -> None:
     """Pyroscope stores the valid part of a push that it refuses."""
     late = HttpServer(lambda _: Response(200, pprof(1_000, at=now() - 2 * HOUR), "application/octet-stream"))
     good = HttpServer(lambda _: Response(200, pprof(1_000), "application/octet-stream"))
@@ -94,8 +95,8 @@ def profiles_pushed_together_with_an_old_one_count_once(trial: Trial) -> None:
     wait_ticks(server, trial, "good", sent * 1_000)
 
 
-@scenario("all", needs=("pyroscope", "sdk"))
-def otlp_profiles_arrive_as_pprof_and_as_otlp(trial: Trial) -> None:
+@scenario("pyroscope", needs=["sdk"])
+def test_otlp_profiles_arrive_as_pprof_and_as_otlp(trial: Trial) -> None:
     server = trial.stage.server(Pyroscope, trial.programs["pyroscope"])
     url = server.url()
     otlp = {

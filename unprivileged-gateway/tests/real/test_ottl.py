@@ -7,16 +7,16 @@ lists the deliberate differences.
 import json
 import os
 import re
-from dataclasses import dataclass, field
 
-from otlp_decoding import flattened
-from ottl_statements import Case, all_cases, request
-from stage import Trial, scenario
 from testkit.checks import expect, wait_for
-from testkit.net import JSON_TYPE, HttpServer, Json, Request, Response, fetch, free_port
+from testkit.net import JSON_TYPE, Json, fetch, free_port
 from testkit.process import Server
 from testkit.programs import write_json
 from testkit.wire import fields
+
+from .otlp_decoding import flattened
+from .ottl_statements import Case, all_cases, request
+from .stage import Trial, scenario
 
 SIGNALS = {"logs": "log", "traces": "trace", "metrics": "metric"}
 # The expressions of all cases together would exceed the memory that one configuration may use for them.
@@ -32,17 +32,6 @@ DELIBERATE = [
     r"spanevent.event_index.*: index is 0, not 'nothing'",
     r"URL\(.*, not \{.*'url.original': '[^']*%",
 ]
-
-
-@dataclass
-class Backend:
-    records: dict[tuple[str, int], dict[str, Json]] = field(default_factory=dict)
-
-    def respond(self, received: Request) -> Response:
-        signal = received.path.rsplit("/", 1)[1]
-        groups = [flattened(group, signal) for group in fields(received.body, 1)]
-        self.records |= {(signal, group["/resource.1.0/case"]): group for group in groups}
-        return Response(200, content_type="application/x-protobuf")
 
 
 def selected(number: int) -> str:
@@ -88,15 +77,21 @@ def start_collector(trial: Trial, cases: list[Case], backend: str) -> str:
     return collector.start().wait_ready().url()
 
 
-def results(trial: Trial, cases: list[Case], is_gateway: bool) -> Backend:
-    backend = Backend()
-    with HttpServer(backend.respond) as server:
-        url = (start_gateway if is_gateway else start_collector)(trial, cases, f"http://{server.address}")
-        for signal in SIGNALS:
-            numbers = [number for number, case in enumerate(cases) if case.signal == signal]
-            fetch(f"{url}/v1/{signal}", json.dumps(request(signal, [*numbers, LAST])).encode(), JSON_TYPE)
-        wait_for("the last records", lambda: all((signal, LAST) in backend.records for signal in SIGNALS))
-    return backend
+def results(trial: Trial, cases: list[Case], is_gateway: bool) -> dict[tuple[str, int], dict[str, Json]]:
+    """Returns the record that arrives for each signal and number of a case."""
+    backend = trial.recorder()
+    url = (start_gateway if is_gateway else start_collector)(trial, cases, backend.url)
+    for signal in SIGNALS:
+        numbers = [number for number, case in enumerate(cases) if case.signal == signal]
+        fetch(f"{url}/v1/{signal}", json.dumps(request(signal, [*numbers, LAST])).encode(), JSON_TYPE)
+
+    def records() -> dict[tuple[str, int], dict[str, Json]]:
+        bodies = ((signal, body) for signal in SIGNALS for _, body in backend.bodies(f"/v1/{signal}"))
+        groups = ((signal, flattened(group, signal)) for signal, body in bodies for group in fields(body, 1))
+        return {(signal, group["/resource.1.0/case"]): group for signal, group in groups}
+
+    wait_for("the last records", lambda: records().keys() >= {(signal, LAST) for signal in SIGNALS}, idle_factor=4)
+    return records()
 
 
 def difference(ours: dict[str, Json], theirs: dict[str, Json]) -> str:
@@ -106,14 +101,14 @@ def difference(ours: dict[str, Json], theirs: dict[str, Json]) -> str:
 
 
 @scenario("otelcol-transform", short=True)
-def statements_give_the_records_of_the_collector(trial: Trial) -> None:
+def test_statements_give_the_records_of_the_collector(trial: Trial) -> None:
     cases = list(dict.fromkeys(all_cases(int(os.environ.get("BULKHEAD_SEED", "1")), rounds=20)))
     wrong = []
     changed = 0
     for start in range(0, len(cases), CASES_PER_RUN):
         part = cases[start : start + CASES_PER_RUN]
-        ours = results(trial, part, is_gateway=True).records
-        theirs = results(trial, part, is_gateway=False).records
+        ours = results(trial, part, is_gateway=True)
+        theirs = results(trial, part, is_gateway=False)
         for number, case in enumerate(part):
             expected = theirs.get((case.signal, number), {})
             unchanged = theirs[case.signal, LAST] | {"/resource.1.0/case": number}
@@ -123,8 +118,6 @@ def statements_give_the_records_of_the_collector(trial: Trial) -> None:
     deliberate = [one for one in wrong if any(re.search(pattern, one) for pattern in DELIBERATE)]
     wrong = [one for one in wrong if one not in deliberate]
     statements = sum(len(case.statements) or 1 for case in cases)
-    trial.figures.append(
-        f"{statements} statements and conditions in {len(cases)} cases; {changed} change their records"
-    )
-    trial.figures.append(f"{len(deliberate)} cases differ deliberately")
+    print(f"{statements} statements and conditions in {len(cases)} cases; {changed} change their records")
+    print(f"{len(deliberate)} cases differ deliberately")
     expect(not wrong, f"{len(wrong)} cases differ:\n" + "\n".join(sorted(wrong)))
