@@ -7,7 +7,9 @@ ROOT=$(cd "$(dirname "$0")/.." && pwd)
 cd "$ROOT"
 need_build_tools
 need_bpf_tools || fail "the probe's BPF program cannot be compiled: apt-get install clang libbpf-dev"
-need python3 python3 "driving the benchmark" || fail "python3 is missing"
+# shellcheck disable=SC2119 # the lists are optional
+need_python || fail "Python and the packages of scripts/requirements.txt cannot be installed"
+PYTHONPATH+=:$ROOT/unprivileged-gateway/tests
 CARGO_TARGET_DIR=$(target_dir)
 export CARGO_TARGET_DIR
 tools=$ROOT/target/tools
@@ -23,13 +25,13 @@ victoria() {
 rotel() {
     # Only the wheel's executable is used, and there is no wheel for Python 3.15.
     [ -d "$tools/rotel" ] ||
-        python3 -m pip install -q --no-deps --python-version 3.11 --target "$tools/rotel" rotel==0.0.1a15 >&2
+        "$PYTHON" -m pip install -q --no-deps --python-version 3.11 --target "$tools/rotel" rotel==0.0.1a15 >&2
     find "$tools/rotel" -type f -name rotel-agent
 }
 
 # Compiling takes minutes, so a program is skipped if none of the selected scenarios uses it.
 lanes=$(sed -nE 's/.*--lanes[ =]([^ ]+).*/\1/p' <<<"$*")
-[[ " $* " != *" --help "* ]] || exec python3 -B unprivileged-gateway/tests/benches/bench.py --help
+[[ " $* " != *" --help "* ]] || exec "$PYTHON" -m benches.bench --help
 # used_by VARIABLE PATTERN: empties VARIABLE unless it is set, or a selected scenario matches PATTERN.
 used_by() {
     [ -z "$lanes" ] || [ -n "${!1+set}" ] || grep -qxE "$2" <<<"${lanes//,/$'\n'}" || export "$1="
@@ -71,4 +73,4 @@ if [ -z "${BENCH_BIN_DIR:-}" ]; then
     PGO_BIN_DIR=$BENCH_BIN_DIR scripts/pgo.sh
     install -t "$BENCH_BIN_DIR" "$CARGO_TARGET_DIR/$(rustc -vV | sed -n 's/^host: //p')/optimised/gateway"
 fi
-exec python3 -B unprivileged-gateway/tests/benches/bench.py --bin-dir "$BENCH_BIN_DIR" "$@"
+exec "$PYTHON" -m benches.bench --bin-dir "$BENCH_BIN_DIR" "$@"

@@ -4,6 +4,7 @@ set -euo pipefail
 ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/lib.sh"
 cd "$ROOT"
-need python3 python3 "running the test" || fail "python3 is missing: apt-get install python3"
+# shellcheck disable=SC2119 # the lists are optional
+need_python || fail "Python and the packages of scripts/requirements.txt cannot be installed"
 need_programs
-exec python3 -B unprivileged-gateway/tests/benches/many_edges.py "$BULKHEAD_BIN_DIR" "$@"
+PYTHONPATH+=:$ROOT/unprivileged-gateway/tests exec "$PYTHON" -m benches.many_edges "$BULKHEAD_BIN_DIR" "$@"

@@ -7,6 +7,8 @@
 #
 #   PGO_PROFILE=FILE    use this profile, or create it if it does not exist
 #   PGO_BIN_DIR=DIR     train with the loadgen and probe in this directory instead of building them
+#   PYTHON=PROGRAM      train with this Python, which has the packages of scripts/requirements.txt, instead of
+#                       installing them
 set -euo pipefail
 ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/lib.sh"
@@ -46,7 +48,8 @@ train() {
     local llvm_profdata programs=${PGO_BIN_DIR:-$CARGO_TARGET_DIR/$host/release}
     merger >/dev/null || rustup component add llvm-tools || true
     llvm_profdata=$(merger) || fail "llvm-profdata $llvm is missing: install rustup's llvm-tools, or llvm-$llvm"
-    need python3 python3 "training the optimiser" || fail "python3 is missing: apt-get install python3"
+    # shellcheck disable=SC2119 # the lists are optional
+    [ -n "${PYTHON:-}" ] || need_python || fail "the packages of scripts/requirements.txt cannot be installed"
     [ -n "${BULKHEAD_LIBSNAPPY:-}" ] || need_snappy || true
     if [ -z "${PGO_BIN_DIR:-}" ]; then
         need_bpf_tools || fail "the probe's BPF program cannot be compiled: apt-get install clang libbpf-dev"
@@ -59,8 +62,9 @@ train() {
     rm -rf "$work"
     install -D -t "$work/bin" "$CARGO_TARGET_DIR/$host/optimised/gateway" "$programs"/{loadgen,probe}
     say "training"
-    env -i PATH="$PATH" PYTHONPATH="$PYTHONPATH" ${BULKHEAD_LIBSNAPPY:+BULKHEAD_LIBSNAPPY="$BULKHEAD_LIBSNAPPY"} \
-        python3 -B unprivileged-gateway/tests/benches/bench.py --short --systems bulkhead --lanes "$LANES" \
+    env -i PATH="$PATH" PYTHONPATH="$PYTHONPATH:$ROOT/unprivileged-gateway/tests" \
+        ${BULKHEAD_LIBSNAPPY:+BULKHEAD_LIBSNAPPY="$BULKHEAD_LIBSNAPPY"} \
+        "$PYTHON" -B -m benches.bench --short --systems bulkhead --lanes "$LANES" \
         --bin-dir "$work/bin" >"$work/log" || fail "the training failed: $(grep invalid: "$work/log")"
     # Functions that never ran are omitted, so that they are optimised as usual and not as rarely used ones.
     mkdir -p "$(dirname "$profile")"

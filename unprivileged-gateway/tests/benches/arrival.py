@@ -5,10 +5,11 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
-from reading import Meter, scheduled_seconds
-from stage import LOAD_CORE, Row, Stage
 from testkit.checks import expect, wait_for
 from testkit.process import Process
+
+from .reading import Meter, scheduled_seconds
+from .stage import LOAD_CORE, Row, Stage
 
 # The last batch, and the last record of each file, wait for more lines. The rate is measured until this share arrives.
 RATE_SHARE = 0.9

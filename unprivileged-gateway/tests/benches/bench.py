@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """`make bench`: measures the cost of storing and delivering records, and compares it with other collectors.
 
 The systems take turns in each round, so that other load on the machine affects all of them alike. CPU time is counted
@@ -24,28 +23,31 @@ from itertools import product
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-import cluster_loads
-import cores
-import edge
-import lanes
-import listeners
-import log_metrics
-import pages
-import pod_files
-import prepared
-import records
-import routing
-import sampling
-import searching
-import spans
-import statements
-from arrival import on_load_core
-from far import far
-from reading import calibrate
-from report import OUT, ROOT, identity, machine, markdown
-from scraping import scrapers, scraping
-from stage import EARLIER, SHARED_TMP, SUT_CORE, VARIANTS, Row, Stage, System, collectors
 from testkit.checks import Failed, expect
+
+from . import (
+    cluster_loads,
+    cores,
+    edge,
+    lanes,
+    listeners,
+    log_metrics,
+    pages,
+    pod_files,
+    prepared,
+    records,
+    routing,
+    sampling,
+    searching,
+    spans,
+    statements,
+)
+from .arrival import on_load_core
+from .far import far
+from .reading import calibrate
+from .report import OUT, ROOT, identity, machine, markdown
+from .scraping import scrapers, scraping
+from .stage import EARLIER, SHARED_TMP, SUT_CORE, VARIANTS, Row, Stage, System, collectors
 
 # A round is repeated if it exceeds one of these limits.
 DRIFT_MAX = 0.05

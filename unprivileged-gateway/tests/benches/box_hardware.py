@@ -8,8 +8,9 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
-from far import ip, namespace
 from testkit.process import Process, output, run
+
+from .far import ip, namespace
 
 CORE, CORE_ADDRESS = "core", "10.78.0.1"
 CLONE_NEWNET = 0x4000_0000

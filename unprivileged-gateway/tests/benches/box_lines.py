@@ -8,8 +8,8 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable
 from datetime import UTC, datetime
 
-from testkit.loki_push import read_push
-from testkit.net import HttpServer, Request, Response
+from testkit.backend import Backend
+from testkit.net import Request, Response
 from testkit.wire import blob, fields, fixed64, read_text, read_varint, text, unsnappy
 
 PROTOBUF = {"Content-Type": "application/x-protobuf"}
@@ -33,29 +33,25 @@ def otlp_request(lines: Iterable[str], unix_ns: int) -> bytes:
     return blob(1, resource + blob(2, records))
 
 
-class Backend(HttpServer):
-    """Accepts Loki pushes and remote write. A line belongs to the box that it names, and a sample to its `job`."""
+class BoxBackend(Backend):
+    """Indexes what arrives. A line belongs to the box that it names, and a sample to its `job`."""
 
     def __init__(self) -> None:
         self.lock = threading.Lock()
         self.lines: dict[str, Counter[int]] = defaultdict(Counter)
         self.samples: dict[str, dict[int, Scrape]] = defaultdict(lambda: defaultdict(dict))
-        super().__init__(self.respond)
-        self.loki_url = f"http://{self.address}/loki/api/v1/push"
-        self.remote_write_url = f"http://{self.address}/api/v1/write"
+        super().__init__()
+        self.loki_url, self.remote_write_url = f"{self.url}/loki/api/v1/push", f"{self.url}/api/v1/write"
 
     def respond(self, request: Request) -> Response:
-        # A sender that is killed leaves an incomplete request.
-        if len(request.body) != int(request.headers.get("Content-Length", -1)):
-            return Response(400)
         with self.lock:
-            (self.add_lines if request.path.startswith("/loki/") else self.add_samples)(request.body)
-        return Response(204)
-
-    def add_lines(self, body: bytes) -> None:
-        for entry in read_push(body):
-            if found := LINE_ID.search(entry.text):
+            response = super().respond(request)
+            for found in filter(None, (LINE_ID.search(entry.text) for entry in self.entries)):
                 self.lines[found[1]][int(found[2])] += 1
+            for _, body in self.bodies("/api/v1/write"):
+                self.add_samples(body)
+            self.entries, self.pushes = [], []
+        return response
 
     def add_samples(self, body: bytes) -> None:
         for series in fields(unsnappy(body), 1):

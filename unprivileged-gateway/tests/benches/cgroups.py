@@ -7,6 +7,7 @@ before the start. Limitation: shared libraries stay charged to others.
 import os
 from contextlib import suppress
 from pathlib import Path
+from typing import Self
 
 V1, V2 = Path("/sys/fs/cgroup/memory"), Path("/sys/fs/cgroup")
 # `reclaim` asks for this fraction of the inactive file pages.
@@ -22,7 +23,7 @@ class MemoryCgroup:
         self.directory = (V1 if self.is_v1 else V2) / f"bulkhead-bench-{os.getpid()}"
         self.usage = self.directory / ("memory.usage_in_bytes" if self.is_v1 else "memory.current")
 
-    def __enter__(self) -> "MemoryCgroup":
+    def __enter__(self) -> Self:
         with suppress(OSError):
             self.directory.mkdir()
         with self.executable.open("rb") as file:

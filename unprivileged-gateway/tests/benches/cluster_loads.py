@@ -12,15 +12,16 @@ from argparse import Namespace
 from dataclasses import dataclass
 from pathlib import Path
 
-from cgroups import MemoryCgroup
-from cores import CORE_SETS
-from lanes import expect_rate_reached, validate
-from reading import Meter, memory
-from stage import LOAD_CORE, VARIANTS, Row, Stage, otelcol_config, rotel_arguments
 from testkit.checks import expect, expect_equal
 from testkit.net import Json, free_port
 from testkit.process import Process, Server
 from testkit.programs import Gateway, Sink
+
+from .cgroups import MemoryCgroup
+from .cores import CORE_SETS
+from .lanes import expect_rate_reached, validate
+from .reading import Meter, memory
+from .stage import LOAD_CORE, VARIANTS, Row, Stage, otelcol_config, rotel_arguments
 
 NO_WINDOW = "bulkhead, commit_window 0s"
 WITH_SNAPPY = "otelcol, snappy"

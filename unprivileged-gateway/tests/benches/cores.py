@@ -8,11 +8,12 @@ import signal
 import time
 from argparse import Namespace
 
-from prepared import Sender
-from reading import Meter
-from stage import LOAD_CORE, SUT_CORE, Row, Stage
 from testkit.checks import expect_equal, wait_for
 from testkit.net import HttpServer, Response, free_port
+
+from .prepared import Sender
+from .reading import Meter
+from .stage import LOAD_CORE, SUT_CORE, Row, Stage
 
 WORKS = LIVE, BACKLOG = "accept and deliver", "deliver a backlog"
 CORE_SETS = {1: f"{SUT_CORE}", 2: f"{SUT_CORE},{LOAD_CORE}"}

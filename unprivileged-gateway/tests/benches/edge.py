@@ -21,14 +21,15 @@ from itertools import pairwise
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from box_hardware import CORE, CORE_ADDRESS, Disk, Link, WakeUps, add_core, entered
-from box_lines import PROTOBUF, Backend, line, otlp_request
-from lanes import mutual_tls
-from stage import LOAD_CORE, SHARED_TMP, SUT_CORE, P, Row, Stage, installed, otelcol_config
 from testkit.checks import Failed, expect, expect_equal, wait_equal, wait_for
 from testkit.net import HttpServer, Json, Request, Response, free_port
 from testkit.process import Server, output
 from testkit.programs import Gateway, Probe, write_json
+
+from .box_hardware import CORE, CORE_ADDRESS, Disk, Link, WakeUps, add_core, entered
+from .box_lines import PROTOBUF, BoxBackend, line, otlp_request
+from .lanes import mutual_tls
+from .stage import LOAD_CORE, SHARED_TMP, SUT_CORE, P, Row, Stage, installed, otelcol_config
 
 LINES_PER_S, SCRAPE_INTERVAL_S, DAY_S = 10, 15, 86_400
 # A window that is a multiple of this has a whole number of scrapes, and of batches of 10 s.
@@ -99,7 +100,7 @@ class Site:
         self.client_tls, self.server_tls = mutual_tls(stage)
         add_core(stage)
         with entered(CORE):
-            self.backend = stage.enter_context(Backend())
+            self.backend = stage.enter_context(BoxBackend())
         receive = {
             "edge": {"listen": EDGE_ADDRESS, "join": {}},
             "otlp": {"http": OTLP_ADDRESS, "grpc": "off", "auth": "mtls", "tls": self.server_tls},

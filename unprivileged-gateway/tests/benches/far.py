@@ -15,12 +15,13 @@ import time
 from argparse import Namespace
 from collections.abc import Iterable
 
-from lanes import mutual_tls
-from stage import LOAD_CORE, SUT_CORE, Row, Stage
 from testkit.checks import expect, wait_for
 from testkit.net import Json
 from testkit.process import Process, Server, output, run
 from testkit.programs import Sink
+
+from .lanes import mutual_tls
+from .stage import LOAD_CORE, SUT_CORE, Row, Stage
 
 ADDRESSES = {"edge": "10.77.1.1", "core": "10.77.1.2"}
 CORE = ADDRESSES["core"]

@@ -7,12 +7,13 @@ from argparse import Namespace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from reading import Meter, machine_busy, memory, reset_peak, scheduled_seconds
-from stage import SUT_CORE, Row, Stage
 from testkit.checks import expect, wait_for
 from testkit.net import Json, free_address
 from testkit.process import output
 from testkit.programs import Probe
+
+from .reading import Meter, machine_busy, memory, reset_peak, scheduled_seconds
+from .stage import SUT_CORE, Row, Stage
 
 # With bodies of 95 to 300 bytes, a decompressed size outside of this range means that the wrong data arrived.
 DECODED_BYTES_PER_LINE = (100, 620)

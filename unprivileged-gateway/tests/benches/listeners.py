@@ -10,15 +10,16 @@ from argparse import Namespace
 from collections.abc import Callable
 from pathlib import Path
 
-from arrival import measure_arrival
-from lanes import POD_LINE_BYTES
-from prepared import Sender
-from stage import Row, Stage, System, installed, otelcol_config
 from testkit.net import Json, free_port
 from testkit.process import Server
 from testkit.rsyslog import Rsyslog, statement
-from text_backend import TextBackend
-from vlagent import VlagentBackend
+
+from .arrival import measure_arrival
+from .lanes import POD_LINE_BYTES
+from .prepared import Sender
+from .stage import Row, Stage, System, installed, otelcol_config
+from .text_backend import TextBackend
+from .vlagent import VlagentBackend
 
 # A slow system gets only the records that it accepts in this time, which keeps a round short.
 SEND_SECONDS = 2

@@ -3,12 +3,13 @@
 from argparse import Namespace
 from dataclasses import dataclass
 
-from arrival import measure_arrival
-from prepared import BATCH, Record, Sender, attribute, plain_fields
-from stage import Row, Stage
 from testkit.checks import wait_for
 from testkit.net import HttpServer, Json, Request, Response, free_port
 from testkit.wire import blob, double, text
+
+from .arrival import measure_arrival
+from .prepared import BATCH, Record, Sender, attribute, plain_fields
+from .stage import Row, Stage
 
 INPUT = "OTLP logs of 1,000 records"
 ROUTES = ["/cart", "/items", "/login", "/order", "/search"]

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """`make edges`: checks that a core and many edges lose no acknowledged line through kills, bad links and outages.
 
 Each edge joins with a token, and gets numbered lines over OTLP. The edges and the core are killed with SIGKILL and
@@ -21,14 +20,15 @@ from contextlib import ExitStack, suppress
 from http.client import HTTPException
 from pathlib import Path
 
-from bad_links import HOST, Conditions, Relay
-from box_lines import PROTOBUF, Backend, line, otlp_request
-from reading import memory
-from stage import SHARED_TMP
-from testkit.checks import Failed, expect, interrupted, wait_for
+from testkit.checks import Failed, expect, wait_for
 from testkit.net import Json, free_port, request
 from testkit.process import output, run
 from testkit.programs import Gateway
+
+from .bad_links import HOST, Conditions, Relay
+from .box_lines import PROTOBUF, BoxBackend, line, otlp_request
+from .reading import memory
+from .stage import SHARED_TMP
 
 # Edge number N has the Nth entry of each list, cyclically. The lengths are coprime, so 200 edges have all combinations.
 PATHS = ["UDP", "UDP on a bad link", "TCP", "UDP on a bad link", "TCP on a bad link", "UDP", "UDP blocked"]
@@ -43,14 +43,16 @@ EXIT_UNAVAILABLE = 69
 # Real edges do not share the core's CPUs. On a busy machine they would starve it, and every handshake would time out.
 LOW_PRIORITY = ("nice", "-n", 15)
 starting = threading.Semaphore(4)
+# After a failure, this ends the threads of the edges at their next pause.
+stopping = threading.Event()
 
 
 def pause(seconds: float) -> None:
-    expect(not interrupted.wait(max(0, seconds)), "the run was interrupted")
+    expect(not stopping.wait(max(0, seconds)), "the run was interrupted")
 
 
 class Core:
-    def __init__(self, program: Path, directory: Path, backend: Backend) -> None:
+    def __init__(self, program: Path, directory: Path, backend: BoxBackend) -> None:
         self.port, self.peak_mib, self.anonymous_mib = free_port(), 0.0, 0.0
         receive = {"edge": {"listen": f"{HOST}:{self.port}", "listen_tcp": f"{HOST}:{self.port}", "join": {}}}
         send = {"loki": {"backend": {"url": backend.loki_url}}}
@@ -126,11 +128,16 @@ class Edge:
 
     def start(self) -> None:
         with starting:
-            expect(not interrupted.is_set(), "the run was interrupted")
+            pause(0)
             self.gateway.start(*LOW_PRIORITY)
-            wait_for(f"{self} to be ready", lambda: self.gateway.expect_running().is_ready(), self.settings.patience)
+            wait_for(f"{self} to be ready", self.is_ready, self.settings.patience)
+
+    def is_ready(self) -> bool:
+        pause(0)
+        return self.gateway.expect_running().is_ready()
 
     def try_join(self, token: str) -> bool:
+        pause(0)
         result = run(*LOW_PRIORITY, self.gateway.program, "join", token, "-c", self.gateway.write_config())
         expect(result.returncode in (0, EXIT_UNAVAILABLE), f"{self} cannot join: {result.stderr.strip()}")
         return result.returncode == 0
@@ -177,7 +184,7 @@ class Edge:
                 self.restart(rng.uniform(*EDGE_DOWN_S))
         self.send(load)
 
-    def missing(self, backend: Backend) -> list[int]:
+    def missing(self, backend: BoxBackend) -> list[int]:
         return sorted(self.acknowledged - backend.arrivals(self.name).keys())
 
 
@@ -214,11 +221,11 @@ def disturb(settings: Namespace, core: Core, edges: list[Edge]) -> None:
             for life in lives:
                 life.result()
         except BaseException:
-            interrupted.set()
+            stopping.set()
             raise
 
 
-def verify(settings: Namespace, core: Core, edges: list[Edge], backend: Backend) -> list[str]:
+def verify(settings: Namespace, core: Core, edges: list[Edge], backend: BoxBackend) -> list[str]:
     """Prints the results, and returns the problems."""
 
     def is_complete() -> bool:
@@ -287,7 +294,7 @@ def main() -> None:
     directory = Path(tempfile.mkdtemp(prefix="bulkhead-edges-", dir=SHARED_TMP))
     print(f"{settings.edges} edges with seed {settings.seed}; the logs are in {directory}", flush=True)
     with ExitStack() as stack:
-        backend = stack.enter_context(Backend())
+        backend = stack.enter_context(BoxBackend())
         core = Core(program, directory, backend)
         relay = stack.enter_context(Relay(core.port))
         stack.enter_context(core.gateway).start().wait_ready()

@@ -9,10 +9,11 @@ from argparse import Namespace
 from functools import partial
 from statistics import median
 
-from reading import memory
-from stage import Row, Stage
 from testkit.checks import expect, expect_equal
 from testkit.net import JSON_TYPE, OPENER, Json, free_address, request
+
+from .reading import memory
+from .stage import Row, Stage
 
 LOGS = "--batch 100 --rate 50000 --in-flight 32 --connections 4"
 SPANS = "--signal traces --batch 100 --rate 5000 --in-flight 32"

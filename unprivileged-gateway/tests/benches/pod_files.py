@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from lanes import POD_LINE_BYTES
+from .lanes import POD_LINE_BYTES
 
 PODS = 100
 # In the scenario `where`, each pod has a namespace of its own, and one event in a hundred has the level `debug`.

@@ -15,10 +15,11 @@ from datetime import UTC, datetime
 from functools import cache
 from http.client import HTTPConnection
 
-from pod_files import NAMESPACES, ROUTED_LEVELS, namespace, padded
 from testkit.checks import expect
 from testkit.loki_push import SECOND, snappy, timestamp
 from testkit.wire import blob, text, uint
+
+from .pod_files import NAMESPACES, ROUTED_LEVELS, namespace, padded
 
 BATCH, SOURCES_PER_BATCH = 1000, 4
 VARIANTS = NAMESPACES // SOURCES_PER_BATCH

@@ -7,9 +7,10 @@ import zlib
 from contextlib import suppress
 from pathlib import Path
 
-from stage import Row
 from testkit.checks import expect
 from testkit.process import Process, cpu_seconds
+
+from .stage import Row
 
 
 def scheduled_seconds(process: Process) -> float:

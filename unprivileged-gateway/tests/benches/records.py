@@ -10,14 +10,15 @@ from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from arrival import measure_arrival
-from pod_files import PodFiles
-from stage import SUT_CORE, Row, Stage, System, installed, otelcol_config
 from testkit.checks import expect, wait_for
 from testkit.net import Json
 from testkit.process import Process
 from testkit.programs import Gateway, Probe
-from vlagent import PodVlagent
+
+from .arrival import measure_arrival
+from .pod_files import PodFiles
+from .stage import SUT_CORE, Row, Stage, System, installed, otelcol_config
+from .vlagent import PodVlagent
 
 
 @dataclass(frozen=True)

@@ -13,16 +13,13 @@ from pathlib import Path
 from shutil import which
 from statistics import median
 
-import cluster_loads
-import edge
-import log_metrics
-import sampling
-import spans
-from lanes import LOADS
-from records import WORKS
-from routing import ROUTES
-from stage import LOAD_CORE, SUT_CORE, Row, System
 from testkit.process import run
+
+from . import cluster_loads, edge, log_metrics, sampling, spans
+from .lanes import LOADS
+from .records import WORKS
+from .routing import ROUTES
+from .stage import LOAD_CORE, SUT_CORE, Row, System
 
 ROOT = Path(__file__).resolve().parents[3]
 OUT = ROOT / "target" / "bench"

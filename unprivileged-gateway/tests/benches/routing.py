@@ -8,17 +8,18 @@ from argparse import Namespace
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from arrival import measure_arrival
-from lanes import POD_LINE_BYTES
-from pod_files import NAMESPACES, ROUTED_LEVELS, PodFiles, namespace
-from prepared import BATCH, Sender
-from records import start_bulkhead
-from stage import Row, Stage
 from testkit.checks import expect_equal, wait_for
 from testkit.loki_push import read_push
 from testkit.net import HttpServer, Json, Request, Response, free_port
 from testkit.process import Process
 from testkit.programs import Gateway
+
+from .arrival import measure_arrival
+from .lanes import POD_LINE_BYTES
+from .pod_files import NAMESPACES, ROUTED_LEVELS, PodFiles, namespace
+from .prepared import BATCH, Sender
+from .records import start_bulkhead
+from .stage import Row, Stage
 
 # The requests of OTLP, or the files of pods.
 Load = list[bytes] | PodFiles

@@ -8,13 +8,14 @@ import time
 from argparse import Namespace
 from pathlib import Path
 
-from reading import Meter
-from spans import INPUT, LOAD, Work
-from stage import Row, Stage, System, installed
 from testkit.checks import expect
 from testkit.net import Json
 from testkit.process import Server
 from testkit.programs import write_json
+
+from .reading import Meter
+from .spans import INPUT, LOAD, Work
+from .stage import Row, Stage, System, installed
 
 SPANS_PER_SECOND = 50_000
 WAIT_SECONDS = 30

@@ -12,12 +12,13 @@ import time
 from argparse import Namespace
 from pathlib import Path
 
-from reading import Meter, memory
-from stage import FORWARDING, LOAD_CORE, Row, Stage, System, installed
 from testkit.checks import expect, expect_equal, wait_for
 from testkit.net import Json, free_port
 from testkit.process import Server
 from testkit.programs import write_json
+
+from .reading import Meter, memory
+from .stage import FORWARDING, LOAD_CORE, Row, Stage, System, installed
 
 # Each scraper adds this many series, such as `up`, to those of a target.
 REPORT_SERIES = {"ours": 5, "prometheus": 5, "vmagent": 7}

@@ -20,14 +20,15 @@ from itertools import accumulate
 from pathlib import Path
 from threading import Event
 
-from lanes import LOADS, measure_load
-from prepared import BATCH, SEVERITIES, Sender
-from reading import memory, reset_peak, scheduled_seconds
-from stage import SUT_CORE, Row, Stage, System, installed
 from testkit.checks import expect_equal, wait_for
 from testkit.net import Json, free_address, free_port, request
 from testkit.process import Server, run
 from testkit.wire import blob, text, uint
+
+from .lanes import LOADS, measure_load
+from .prepared import BATCH, SEVERITIES, Sender
+from .reading import memory, reset_peak, scheduled_seconds
+from .stage import SUT_CORE, Row, Stage, System, installed
 
 SERVICES, PER_BATCH, VARIANTS, VOCABULARY = 20, 4, 50, 20_000
 HOURS, RARE_LINES = 5, 10

@@ -7,12 +7,13 @@ from argparse import Namespace
 from dataclasses import dataclass
 from pathlib import Path
 
-from lanes import measure_load
-from stage import Row, Stage, System, installed
 from testkit.checks import wait_for
 from testkit.net import HttpServer, Json, Request, Response
 from testkit.process import Server
 from testkit.programs import write_json
+
+from .lanes import measure_load
+from .stage import Row, Stage, System, installed
 
 INPUT = "50,000 spans/s, 100 per request"
 LOAD = "--signal traces --calls --batch 100 --rate 50000 --in-flight 32 --connections 4"

@@ -8,15 +8,16 @@ import json
 from argparse import Namespace
 from pathlib import Path
 
-from arrival import measure_arrival
-from pod_files import ROUTED_LEVELS
-from prepared import BATCH, Record, Sender, attribute
-from stage import Row, Stage, System, installed
 from testkit.checks import expect_equal
 from testkit.net import free_port
 from testkit.process import Server
 from testkit.programs import write_json
 from testkit.wire import blob, text
+
+from .arrival import measure_arrival
+from .pod_files import ROUTED_LEVELS
+from .prepared import BATCH, Record, Sender, attribute
+from .stage import Row, Stage, System, installed
 
 STATEMENTS = [
     'merge_maps(log.cache, ParseJSON(log.body), "upsert") where IsMatch(log.body, "^\\\\{")',

@@ -3,14 +3,15 @@
 import json
 import subprocess
 import threading
-from collections import deque
 
-from pod_files import PODS, PodFiles
-from stage import Stage
+from testkit.backend import Backend
 from testkit.net import HttpServer, Json, Request, Response
 from testkit.process import Process
 from testkit.programs import write_json
-from text_backend import TextBackend
+
+from .pod_files import PODS, PodFiles
+from .stage import Stage
+from .text_backend import TextBackend
 
 
 def pod(number: int) -> Json:
@@ -34,16 +35,11 @@ class VlagentBackend(TextBackend):
 
     def __init__(self, stage: Stage) -> None:
         super().__init__()
-        self.compressed: deque[bytes] = deque()
-        url = f"http://{stage.enter_context(HttpServer(self.respond)).address}/insert/native"
-        self.flags = [f"-remoteWrite.url={url}", f"-tmpDataPath={stage.data}"]
-
-    def respond(self, request: Request) -> Response:
-        self.compressed.append(request.body)
-        return Response(204)
+        self.server = stage.enter_context(Backend())
+        self.flags = [f"-remoteWrite.url={self.server.url}/insert/native", f"-tmpDataPath={stage.data}"]
 
     def arrived(self) -> int:
-        if frames := b"".join(self.compressed.popleft() for _ in range(len(self.compressed))):
+        if frames := b"".join(self.server.pushes.pop(0).body for _ in range(len(self.server.pushes))):
             self.add(subprocess.run(["zstd", "-dc"], input=frames, capture_output=True, check=True).stdout)
         return self.count
 

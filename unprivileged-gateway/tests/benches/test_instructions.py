@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Fails if a record takes a fifth more instructions than are recorded here.
 
 Callgrind counts them, which needs no hardware counter and does not depend on the machine's load. The counts are those
@@ -6,26 +5,25 @@ of the `ci` profile on x86-64. Another compiler version changes them by a few pe
 a whole gateway with the package's settings, so it includes the local view and the index. It varies by about a tenth,
 because timers decide how much is synced and sent at a time. The counts `pods*` are those of a whole gateway with the
 requests and settings of these scenarios, but at a much lower rate.
-
-Usage: instructions.py BIN_DIR [COUNT...]. The default is every count in RECORDED.
 """
 
 import json
 import platform
+import shutil
 import signal
-import sys
 import tempfile
 from contextlib import ExitStack
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 
-from cluster_loads import LOADS, Api, Load, chart_sections, expect_pods_found
-from stage import as_installed
-from testkit.checks import Failed, expect, run_tests, wait_for
+import pytest
+from testkit.checks import Failed, wait_for
 from testkit.net import free_address
 from testkit.process import output
 from testkit.programs import Gateway, Sink
+
+from .cluster_loads import LOADS, Api, Load, chart_sections, expect_pods_found
+from .stage import as_installed
 
 # These are the instructions per record. The first two are those of functions in the example `transcode_bench`.
 RECORDED = {"validate": 2893, "transcode": 6708, "installed": 26000}
@@ -143,22 +141,12 @@ def count(bin_dir: Path, name: str) -> float:
     return (many - few) / (many_records - few_records)
 
 
-def check(bin_dir: Path, function: str) -> str:
-    counted, recorded = count(bin_dir, function), RECORDED.get(function)
-    text = f"{counted:.0f} instructions per record, recorded {recorded}"
+@pytest.mark.alone
+@pytest.mark.skipif(platform.machine() != "x86_64", reason="the instructions are recorded for x86-64 only")
+@pytest.mark.skipif(not shutil.which("valgrind"), reason="valgrind is missing")
+@pytest.mark.parametrize("name", RECORDED)
+def test_instructions(bin_dir: Path, name: str) -> None:
+    counted, recorded = count(bin_dir, name), RECORDED[name]
+    print(f"{counted:.0f} instructions per record, recorded {recorded}")
     # A much lower count means that work has moved out of the function, or that RECORDED is out of date.
-    is_ok = recorded is not None and recorded / 2 <= counted <= recorded * ALLOWED
-    expect(is_ok, f"{text}; if that is intended, change RECORDED in {__file__}")
-    return text
-
-
-def main() -> int:
-    if platform.machine() != "x86_64":
-        print("SKIP instructions: they are recorded for x86-64 only")
-        return 0
-    bin_dir = Path(sys.argv[1]).absolute()
-    return run_tests({function: partial(check, bin_dir, function) for function in sys.argv[2:] or RECORDED}, jobs=1)
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+    assert recorded / 2 <= counted <= recorded * ALLOWED, "if that is intended, change RECORDED"

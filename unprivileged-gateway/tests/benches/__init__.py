@@ -1,0 +1,1 @@
+"""The benchmarks. With the parent directory and scripts/ on PYTHONPATH, `python -m benches.NAME` runs one."""
