@@ -73,7 +73,7 @@ tests:
       - { series: 'bulkhead_open_incidents{instance="a", job="gw", service_name="cart"}', values: "1x60" }
       - { series: 'bulkhead_problems{instance="a", job="gw", kind="file_skipped"}', values: "1x60" }
     promql_expr_test:
-      # check.py compares this number with the rules.
+      # test_monitoring.py compares this number with the rules.
       - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing"}))', eval_time: 32m, exp_samples: [ { labels: "{}", value: 49 } ] }
 
   - name: no alert fires on a healthy cluster

@@ -12,10 +12,11 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Self
 
-from kube import ROOT, Cluster, is_ready, wait_for
 from testkit.checks import Failed, expect
 from testkit.net import HttpServer, Json, Request, Response, fetch
 from testkit.programs import Prometheus
+
+from .kube import ROOT, Cluster, is_ready, wait_for
 
 RULES = [ROOT / "helm/bulkhead/files/rules/bulkhead.yaml"]
 PORT = 12345

@@ -34,7 +34,7 @@ class Pod:
     app: str | None
 
     @classmethod
-    def of(cls, pod: Json) -> "Pod":
+    def of(cls, pod: Json) -> Pod:
         metadata, address = pod["metadata"], f"{pod['status']['podIP']}:8080"
         app = metadata["labels"].get("app.kubernetes.io/name")
         return cls(metadata["namespace"], metadata["name"], metadata["uid"], pod["spec"]["nodeName"], address, app)

@@ -9,8 +9,9 @@ import textwrap
 from collections.abc import Iterator
 from pathlib import Path
 
-from kube import ROOT
 from testkit.checks import expect
+
+from .kube import ROOT
 
 GUIDE = "docs/guides/kubernetes.md"
 TOOL = re.compile(r"(?:^|[\s(])(?:kubectl|helm) ")

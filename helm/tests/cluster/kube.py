@@ -12,13 +12,10 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from http.client import HTTPConnection
 from pathlib import Path
-from typing import TypeVar
 
 from testkit import checks
 from testkit.checks import Failed, expect
 from testkit.net import Json
-
-T = TypeVar("T")
 
 ROOT = Path(__file__).resolve().parents[3]
 # A wait ends with its event, so this limit only has to be long enough for a busy machine or a cloud disk.
@@ -43,7 +40,7 @@ PLURALS = {
 }
 
 
-def wait_for(what: str, poll: Callable[[], T | None], seconds: float = TIMEOUT_SECONDS) -> T:
+def wait_for[T](what: str, poll: Callable[[], T | None], seconds: float = TIMEOUT_SECONDS) -> T:
     """Polls once per second. A failed request or assertion is retried, and a timeout reports the last one."""
     return checks.wait_for(what, poll, seconds, interval=1, retry_on=(Failed, OSError))
 

@@ -7,7 +7,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from testkit.net import Json
-from trial import Trial
+
+from .trial import Trial
 
 PODS = "10.244.0.0/16"
 API_PORT = 6443

@@ -7,10 +7,11 @@ import secrets
 from contextlib import suppress
 from pathlib import Path
 
-from kube import ROOT, TIMEOUT_SECONDS, is_ready, wait_for
 from testkit.checks import Failed, expect
 from testkit.net import Json, fetch, metric_sum
-from trial import Trial
+
+from .kube import ROOT, TIMEOUT_SECONDS, is_ready, wait_for
+from .trial import Trial
 
 CHART = ROOT / "helm/bulkhead"
 # With these values, each record gets a label of its namespace and one of its node.

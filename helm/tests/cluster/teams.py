@@ -1,8 +1,9 @@
 """A set-up in which a pod's label decides both the tenant of its records and whether they are redacted."""
 
 from testkit.net import Json
-from traffic import Backend
-from trial import Trial
+
+from .traffic import Backend
+from .trial import Trial
 
 TEAM = "red"
 

@@ -5,11 +5,11 @@ import time
 from collections import Counter
 from collections.abc import Collection, Mapping
 
-from alerts import OF_OUTAGE
-from kube import wait_for
-from testkit.checks import expect, interrupted
 from testkit.net import Json
-from trial import Row, Trial
+
+from .alerts import OF_OUTAGE
+from .kube import wait_for
+from .trial import Row, Trial
 
 DESTINATIONS = {"logs": ["loki"], "traces": ["tempo"], "metrics": ["prometheus", "mimir"], "profiles": ["pyroscope"]}
 # Records count as missing when none has arrived for this long, which is longer than any pause between retries.
@@ -63,7 +63,7 @@ class Backend:
             elif not any(map(missing, rows.values())) or time.monotonic() > changed_at + SILENCE_SECONDS:
                 break
             # Duplicates have no upper bound to wait for, so the counts must be equal in two successive polls.
-            expect(not interrupted.wait(2), "the run was interrupted")
+            time.sleep(2)
         for name, expected in rows.items():
             repeated = sum(arrived[key].total() - len(arrived[key]) for key in expected)
             row = Row(

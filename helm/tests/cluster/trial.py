@@ -10,10 +10,12 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from alerts import Alerts
-from kube import TIMEOUT_SECONDS, Cluster, group_of, path_of, wait_for
-from testkit.checks import Failed, Skipped, expect
+import pytest
+from testkit.checks import Failed, expect
 from testkit.net import Json
+
+from .alerts import Alerts
+from .kube import TIMEOUT_SECONDS, Cluster, group_of, path_of, wait_for
 
 PODS = Path(__file__).with_name("pods")
 
@@ -41,23 +43,18 @@ class Row:
     failed_requests: int | None = None
 
 
-@dataclass(frozen=True)
-class Scenario:
-    name: str
-    test: Callable[["Trial"], None]
-    is_short: bool
-    runs_alone: bool
-    must_be_named: bool
+type Scenario = Callable[[Trial], None]
+SCENARIOS: list[object] = []
 
 
-SCENARIOS: list[Scenario] = []
+def scenario(**marks: bool) -> Callable[[Scenario], None]:
+    """Registers a scenario with the marks `short`, `alone` (it affects others) or `by_name`."""
 
+    def register(run: Scenario) -> None:
+        chosen = [getattr(pytest.mark, name) for name, is_set in marks.items() if is_set]
+        SCENARIOS.append(pytest.param(run, id=run.__name__.replace("_", "-"), marks=chosen))
 
-def scenario(
-    *, short: bool = False, alone: bool = False, by_name: bool = False
-) -> Callable[[Callable[["Trial"], None]], None]:
-    """Registers a scenario. `short` ones are selected by `--short`, and those that affect others run `alone`."""
-    return lambda test: SCENARIOS.append(Scenario(test.__name__.replace("_", "-"), test, short, alone, by_name))
+    return register
 
 
 @dataclass
@@ -68,7 +65,6 @@ class Trial:
     directory: Path
     namespace: str = ""
     rows: list[Row] = field(default_factory=list)
-    notes: list[str] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
     cleanup: ExitStack = field(default_factory=ExitStack)
     alerts: Alerts = field(init=False)
@@ -78,10 +74,10 @@ class Trial:
         alerts = Alerts(self.cluster, prometheus, directory, lambda: self.namespace, self.settings.is_local)
         self.alerts = self.cleanup.enter_context(alerts)
 
-    def note_alerts(self) -> None:
+    def print_alerts(self) -> None:
         with suppress(Failed, OSError):
             if summary := self.alerts.summary():
-                self.notes.append(f"alerts {summary}")
+                print(f"alerts {summary}")
 
     def check(self, condition: object, message: str) -> None:
         """Records a problem but lets the scenario continue, so that its records are still counted."""
@@ -90,7 +86,7 @@ class Trial:
 
     def require_local(self, reason: str) -> None:
         if not self.settings.is_local:
-            raise Skipped(f"it runs only on the local cluster, because {reason}")
+            pytest.skip(f"it runs only on the local cluster, because {reason}")
 
     def create_namespace(self, name: str = "", level: str = "restricted") -> None:
         """Creates the scenario's namespace with that Pod Security level. It fails if the name exists."""

@@ -49,7 +49,7 @@ def native_histogram() -> bytes:
     buckets = blob(12, sint(1, 0) + uint(2, 1)) + sint(13, 3)
     histogram = uint(1, 3) + double(2, 2.5) + sint(5, 3) + double(6, 1e-128) + buckets
     family = text(1, "shop_latency_seconds") + uint(3, 4) + blob(4, blob(7, histogram))
-    return varint(len(family)) + family
+    return b"".join([varint(len(family)), family])
 
 
 class Handler(BaseHTTPRequestHandler):

@@ -4,13 +4,14 @@ import os
 import time
 from copy import copy
 
-from kube import wait_for, wait_until_passes
-from release import Release
-from testkit.checks import Skipped, expect
+import pytest
+from testkit.checks import expect
 from testkit.net import Json
-from traffic import Backend, Sender, Writer
-from trial import Trial, scenario
 
+from ..kube import wait_for, wait_until_passes
+from ..release import Release
+from ..traffic import Backend, Sender, Writer
+from ..trial import Trial, scenario
 from . import converted
 from .monitors import ACCOUNT, SECONDS_TO_SCRAPE, STACK, Stack, check_targets, node_addresses
 
@@ -118,7 +119,7 @@ def check_new_replica(trial: Trial, release: Release) -> None:
     ready_at = time.monotonic()
     accepted = ("bulkhead-2", "otelcol_receiver_accepted_log_records_total")
     wait_for("the new replica to get lasting connections", lambda: release.metric(*accepted), 120)
-    trial.notes.append(f"a new replica had lasting connections {time.monotonic() - ready_at:.0f} s after it was ready")
+    print(f"a new replica had lasting connections {time.monotonic() - ready_at:.0f} s after it was ready")
 
 
 @scenario(alone=True)
@@ -126,7 +127,7 @@ def aks(trial: Trial) -> None:
     """The stack is upgraded from version 88 to 90 while the release stays as it is."""
     trial.require_local("it runs a pod in kube-system, and the values change a kernel setting of the nodes")
     if not os.environ.get("BULKHEAD_NGINX_BIN"):
-        raise Skipped("BULKHEAD_NGINX_BIN is not set")
+        pytest.skip("BULKHEAD_NGINX_BIN is not set")
     values, report = converted.convert(trial)
     trial.check("could read all Secrets" in report, "the report does not mention the Secrets of monitors")
     trial.create_namespace("monitoring", level="privileged")
@@ -143,11 +144,11 @@ def aks(trial: Trial) -> None:
     create_token(trial)
     create_monitors(trial, 90)
     wait_until_passes("the targets of version 90", lambda: check_targets(release, expected), SECONDS_TO_SCRAPE)
-    trial.notes.append(f"{sum(expected.values())} of {sum(expected.values())} targets are up with both versions")
+    print(f"{sum(expected.values())} of {sum(expected.values())} targets are up with both versions")
 
     sender.finish()
     backend.count({"system lines": {writer.key: writer.stop()}})
     check_new_replica(trial, release)
     listed = release.api("bulkhead-0", "/api/v1/problems")
     expect(not listed["problems"], f"the list of problems is {listed['problems']}")
-    trial.notes.append(f"no problems; {', '.join(it['text'] for it in listed['coverage'])}")
+    print(f"no problems; {', '.join(it['text'] for it in listed['coverage'])}")

@@ -10,12 +10,12 @@ import time
 from collections import Counter
 from contextlib import suppress
 
-import network
-import teams
-from release import TIMEOUT, Release
-from testkit.checks import Failed, expect, interrupted
-from traffic import Backend, Sender, Writer
-from trial import Trial, scenario
+from testkit.checks import Failed
+
+from .. import network, teams
+from ..release import TIMEOUT, Release
+from ..traffic import Backend, Sender, Writer
+from ..trial import Trial, scenario
 
 STEP_SECONDS = 120
 API_OUTAGE_SECONDS = 60
@@ -87,17 +87,13 @@ class Actions:
     def api_outage(self) -> str:
         with network.filtered(self.trial, network.api_outage()):
             self.trial.kubectl("delete", "pod", "--wait=false", "bulkhead-1", *self.release.pods("collector"))
-            pause(API_OUTAGE_SECONDS)
+            time.sleep(API_OUTAGE_SECONDS)
         return "a replica and the collectors have started meanwhile"
 
     def backend_outage(self) -> str:
         self.is_backend_up = not self.is_backend_up
         (self.backend.start if self.is_backend_up else self.backend.stop)()
         return "ends" if self.is_backend_up else "begins"
-
-
-def pause(seconds: float) -> None:
-    expect(not interrupted.wait(max(seconds, 0)), "the run was interrupted")
 
 
 def check_accounts(trial: Trial, release: Release) -> None:
@@ -114,7 +110,7 @@ def chaos(trial: Trial) -> None:
     trial.require_local("it drains nodes, kills processes and filters packets")
     seed = int(os.environ.get("BULKHEAD_CHAOS_SEED") or random.randrange(1_000_000))
     steps = int(os.environ.get("BULKHEAD_CHAOS_STEPS") or 30)
-    trial.notes.append(f"the seed is {seed}")
+    print(f"the seed is {seed}")
     trial.create_namespace(level="privileged")
     backend, release = Backend(trial), Release(trial)
     trial.alerts.allow(*ALERTS)
@@ -131,10 +127,10 @@ def chaos(trial: Trial) -> None:
     plan = [kind for _ in range(steps) for kind in actions.random.sample(kinds, len(kinds))][:steps]
     for action in plan:
         started = time.monotonic()
-        print(f"       {time.strftime('%T')} {action.__name__}: {action()}", flush=True)
-        pause(started + STEP_SECONDS - time.monotonic())
+        print(f"{time.strftime('%T')} {action.__name__}: {action()}", flush=True)
+        time.sleep(max(started + STEP_SECONDS - time.monotonic(), 0))
         check_accounts(trial, release)
-    trial.notes.append(f"the actions were {dict(Counter(action.__name__ for action in plan))}")
+    print(f"the actions were {dict(Counter(action.__name__ for action in plan))}")
     # A replica that was scaled away while it could not hand over has its backlog on its volume.
     actions.change(f"gateway.replicas={REPLICAS_MAX}")
     release.wait_for_replicas(REPLICAS_MAX)

@@ -5,12 +5,14 @@ import os
 import subprocess
 import time
 
-from kube import wait_for
-from release import METADATA, METADATA_LABELS, TIMEOUT, Release
-from testkit.checks import Skipped, expect
+import pytest
+from testkit.checks import expect
 from testkit.net import Json
-from traffic import Backend
-from trial import Trial, scenario
+
+from ..kube import wait_for
+from ..release import METADATA, METADATA_LABELS, TIMEOUT, Release
+from ..traffic import Backend
+from ..trial import Trial, scenario
 
 
 def wait_for_rotation(trial: Trial, pod: str) -> None:
@@ -69,7 +71,7 @@ def profiles(trial: Trial) -> None:
         trial.check(setting == "2", f"the node's perf_event_paranoid is {setting}")
         features = wait_for("the probe", lambda: release.api(name, "/api/v1/probe").get("hello"))["features"]
         if off := [feature["reason"] for feature in features if feature["name"] == "cpu" and not feature["on"]]:
-            raise Skipped(f"the probe cannot sample on this machine: {off[0]}")
+            pytest.skip(f"the probe cannot sample on this machine: {off[0]}")
         status = probe_status(trial, pod)
         trial.check(status == ["62474", f"{1 << 19:016x}"], f"the probe's user and capabilities are {status}")
     trial.create_pod("busy", trial.container("loop", "-c", "while True: pass", resources={"limits": {"cpu": "100m"}}))

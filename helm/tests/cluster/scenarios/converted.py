@@ -7,14 +7,14 @@ from contextlib import suppress
 from copy import copy
 from pathlib import Path
 
-import alloy
-import documents
-from alerts import INTERVAL
-from alloy import Pod, Record
-from kube import wait_until_passes
-from release import CHART, TIMEOUT, Release
 from testkit.checks import Failed, expect
-from trial import Trial, scenario
+
+from .. import alloy, documents
+from ..alerts import INTERVAL
+from ..alloy import Pod, Record
+from ..kube import wait_until_passes
+from ..release import CHART, TIMEOUT, Release
+from ..trial import Trial, scenario
 
 VALUES = [Path(__file__).parents[1] / f"alloy-{name}.values.yaml" for name in ("gateway", "collector")]
 PROMETHEUS = "prometheus-and-grafana-kub-prometheus"
@@ -188,7 +188,7 @@ def converted(trial: Trial) -> None:
                 if not any(wanted.get(label) == record[label] for wanted in expected[flow]):
                     del record[label]
         trial.problems += [f"{flow}: {text}" for text in sorted(differences(expected[flow], records))]
-    trial.notes.append(f"{sum(map(len, expected.values()))} sets of labels were compared with Alloy's")
+    print(f"{sum(map(len, expected.values()))} sets of labels were compared with Alloy's")
     wait_until_passes("the pod with two ports", lambda: check_profiled_ports(trial, release), SECONDS)
     release.check_log()
     release.check_log("collector")

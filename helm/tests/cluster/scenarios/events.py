@@ -2,11 +2,12 @@
 
 from datetime import UTC, datetime
 
-from kube import wait_for
-from release import Release
 from testkit.net import Json
-from traffic import Backend
-from trial import Trial, scenario
+
+from ..kube import wait_for
+from ..release import Release
+from ..traffic import Backend
+from ..trial import Trial, scenario
 
 LEASE = "events-test"
 # The backend counts only numbered records, so this stage makes one of the scheduler's event about the pod `pending`.

@@ -2,14 +2,14 @@
 
 import json
 
-import network
-from kube import wait_for
-from release import Release
 from testkit.net import Json
 from testkit.process import certificate
-from traffic import Backend, Sender
-from trial import Trial, scenario
 
+from .. import network
+from ..kube import wait_for
+from ..release import Release
+from ..traffic import Backend, Sender
+from ..trial import Trial, scenario
 from .routine import create_monitored, wait_for_members
 
 ONE_REPLICA = {"replicas": 1, "autoscaling": {"enabled": False}}

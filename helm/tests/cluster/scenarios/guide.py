@@ -11,15 +11,15 @@ import shutil
 from copy import copy
 from pathlib import Path
 
-import documents
-from kube import ROOT, wait_for, wait_until_passes
-from release import Release
 from testkit.checks import Failed, expect
 from testkit.net import Json, fetch
-from traffic import Backend, Sender, Writer
-from trial import Trial, scenario
 
-from scenarios.converted import VALUES, create_services
+from .. import documents
+from ..kube import ROOT, wait_for, wait_until_passes
+from ..release import Release
+from ..traffic import Backend, Sender, Writer
+from ..trial import Trial, scenario
+from .converted import VALUES, create_services
 
 OLD_RELEASES = dict(zip(["alloy", "alloy-collector"], VALUES))
 CHECKS_MAX = 8

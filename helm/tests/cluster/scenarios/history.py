@@ -3,11 +3,12 @@
 import re
 import time
 
-from kube import wait_for, wait_until_passes
-from release import Release
 from testkit.checks import expect
-from traffic import Backend, Sender
-from trial import Trial, scenario
+
+from ..kube import wait_for, wait_until_passes
+from ..release import Release
+from ..traffic import Backend, Sender
+from ..trial import Trial, scenario
 
 MEGABYTES = 400
 
@@ -38,7 +39,7 @@ def history(trial: Trial) -> None:
         expect(found == (sent, dict.fromkeys([*nodes, *release.pods()])), f"a search for {sent} lines gives {found}")
 
     wait_until_passes("a complete search", check_complete, 120)
-    trial.notes.append(f"{held} of {sent} lines were on the replica that left")
+    print(f"{held} of {sent} lines were on the replica that left")
     for pod in ("bulkhead-1", "bulkhead-0"):
         release.replace(pod)
         _, errors = search(pod)
@@ -78,6 +79,6 @@ def working_set(trial: Trial) -> None:
         found = release.api("bulkhead-0", "/api/v1/search/count?q=order")
         expect(found["total"]["count"] == MEGABYTES * 1000, f"the search has counted {found['total']}")
     sizes["after three searches"] = working_set_megabytes(trial, "bulkhead-0")
-    trial.notes.append(f"for {MEGABYTES} MB: " + ", ".join(f"{size:.0f} MB {when}" for when, size in sizes.items()))
+    print(f"for {MEGABYTES} MB: " + ", ".join(f"{size:.0f} MB {when}" for when, size in sizes.items()))
     trial.check(max(sizes.values()) < MEGABYTES / 2, "the working set includes the WAL")
     trial.check(max(sizes.values()) - sizes["with a backlog"] < MEGABYTES / 8, "the working set has grown")

@@ -1,10 +1,11 @@
 """The first install, and restarts of a running release."""
 
-from kube import is_ready
-from release import CHART, Release
 from testkit.checks import expect
-from traffic import Backend, Sender
-from trial import Trial, scenario
+
+from ..kube import is_ready
+from ..release import CHART, Release
+from ..traffic import Backend, Sender
+from ..trial import Trial, scenario
 
 
 @scenario(short=True)

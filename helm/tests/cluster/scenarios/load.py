@@ -6,11 +6,13 @@ import re
 import subprocess
 from contextlib import suppress
 
-from kube import ROOT, wait_for
-from release import Release
-from testkit.checks import Failed, Skipped, expect
-from traffic import Backend, Sender
-from trial import Row, Trial, scenario
+import pytest
+from testkit.checks import Failed, expect
+
+from ..kube import ROOT, wait_for
+from ..release import Release
+from ..traffic import Backend, Sender
+from ..trial import Row, Trial, scenario
 
 RATES = ["500", "2000", "3000"]
 LIMIT = 1000
@@ -36,7 +38,7 @@ def publish_cpu_usage(trial: Trial, release: Release) -> None:
 def load_test(trial: Trial) -> None:
     """The autoscaler adds a replica for the CPU usage, and the test's counts equal the backend's."""
     if not trial.cluster.serves("PodMetrics"):
-        raise Skipped("the cluster has no metrics API")
+        pytest.skip("the cluster has no metrics API")
     trial.create_namespace()
     backend, release = Backend(trial), Release(trial)
     values = {
@@ -96,7 +98,7 @@ def load_test(trial: Trial) -> None:
     application = Sender(trial, backend)
     check_end(start("limited", rates=f"{LIMIT // 2},{LIMIT * 4},1M"), 0)
     result = (trial.directory / "limited/summary.md").read_text().splitlines()[-1]
-    trial.notes.append(result)
+    print(result)
     found = re.fullmatch(r"The ceiling is 4,000 .* and took ([\d,]+) a second\.", result)
     trial.check(found and 0.75 < int(found[1].replace(",", "")) / LIMIT < 1.25, f"the result is: {result}")
     application.finish()

@@ -8,13 +8,14 @@ procedures.
 import re
 import tarfile
 
-import documents
-from alerts import OF_OUTAGE
-from kube import ROOT, wait_for
-from release import CHART, TIMEOUT, Release
 from testkit.checks import Failed, expect
 from testkit.net import fetch
-from trial import Trial, scenario
+
+from .. import documents
+from ..alerts import OF_OUTAGE
+from ..kube import ROOT, wait_for
+from ..release import CHART, TIMEOUT, Release
+from ..trial import Trial, scenario
 
 
 def documented_commands() -> list[str]:
@@ -105,6 +106,4 @@ def manual(trial: Trial) -> None:
             trial.problems.append(f"`{command}`: {error}")
     trial.check("storage-" not in trial.kubectl("get", "pvc"), "the commands for removing have left volume claims")
     (trial.directory / "commands.txt").write_text("\n".join(installs + remaining) + "\n")
-    trial.notes.append(
-        f"{len(installs + remaining)} commands were run; they are listed in {trial.directory}/commands.txt"
-    )
+    print(f"{len(installs + remaining)} commands were run; they are listed in {trial.directory}/commands.txt")

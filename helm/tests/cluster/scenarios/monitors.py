@@ -3,14 +3,15 @@
 from copy import copy
 from urllib.parse import urlsplit
 
-from kube import wait_until_passes
-from release import Release
-from testkit.checks import Skipped, expect
+import pytest
+from testkit.checks import expect
 from testkit.net import Json
 from testkit.process import certificate
-from traffic import Backend
-from trial import Trial, scenario
 
+from ..kube import wait_until_passes
+from ..release import Release
+from ..traffic import Backend
+from ..trial import Trial, scenario
 from .problems import wait_for_problem
 
 ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
@@ -131,7 +132,7 @@ def check_targets(release: Release, expected: dict[str, int]) -> None:
 def monitors(trial: Trial) -> None:
     """All 16 endpoints of kube-prometheus-stack's monitors are up, and the gateway may read no other Secret."""
     if not trial.cluster.serves("ServiceMonitor"):
-        raise Skipped("the cluster does not have the Prometheus operator's definitions")
+        pytest.skip("the cluster does not have the Prometheus operator's definitions")
     trial.create_namespace()
     of_stack, of_team = copy(trial), copy(trial)
     of_stack.create_namespace()
@@ -166,7 +167,7 @@ def monitors(trial: Trial) -> None:
         line for line in trial.kubectl("auth", "can-i", "--list", account).splitlines() if line.startswith("secrets")
     ]
     trial.check(all(line.split()[2] != "[]" for line in rights), f"the gateway may read every Secret: {rights}")
-    trial.notes.append(f"16 of 16 endpoints are up; {len(stack.stand_ins)} are stand-ins: {', '.join(stack.stand_ins)}")
+    print(f"16 of 16 endpoints are up; {len(stack.stand_ins)} are stand-ins: {', '.join(stack.stand_ins)}")
 
 
 @scenario()
@@ -206,7 +207,7 @@ def kubelet(trial: Trial) -> None:
 def namespaced(trial: Trial) -> None:
     """With Roles alone, the gateway scrapes the operator's objects and a job by role in its namespace."""
     if not all(map(trial.cluster.serves, ("ServiceMonitor", "PodMonitor", "Probe", "ScrapeConfig"))):
-        raise Skipped("the cluster does not have the Prometheus operator's definitions")
+        pytest.skip("the cluster does not have the Prometheus operator's definitions")
     trial.create_namespace()
     namespace, selector, team = trial.namespace, {"matchLabels": {"app": "exporter"}}, {"labels": {"team": "shop"}}
     trial.create_pod(

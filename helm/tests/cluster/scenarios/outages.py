@@ -4,16 +4,15 @@ import json
 import time
 from urllib.parse import urlsplit
 
-import network
-import teams
-from alerts import OF_OUTAGE
-from kube import wait_for
-from release import TIMEOUT, Release
 from testkit.net import Json
-from traffic import Backend, Sender, Writer
-from trial import Trial, scenario
 
-from scenarios import converted
+from .. import network, teams
+from ..alerts import OF_OUTAGE
+from ..kube import wait_for
+from ..release import TIMEOUT, Release
+from ..traffic import Backend, Sender, Writer
+from ..trial import Trial, scenario
+from . import converted
 
 COLLECTORS = "daemonset/bulkhead-collector"
 OUTAGE_SECONDS = 180
@@ -95,7 +94,7 @@ def lost_node(trial: Trial) -> None:
         trial.check(release.metric(pod, "bulkhead_fleet_lost_nodes_total") == 1, f"{pod} does not count one node")
         trial.check("has fallen silent with a backlog" in trial.log(pod, "gateway"), f"{pod} has not logged the loss")
     trial.alerts.require("NodeLostWithBacklog", node=writer.node)
-    trial.notes.append(f"{lost:.0f} bytes were reported as lost")
+    print(f"{lost:.0f} bytes were reported as lost")
 
     for pod in release.pods():
         release.replace(pod)
@@ -162,7 +161,7 @@ def converted_node_loss(trial: Trial) -> None:
     backend.count({"pod logs but the last": {writer.key: written[: -int(LOST_SECONDS_MAX * lines_per_second)]}})
     arrived = backend.state()["numbers"][writer.key]
     missing, repeated = len(set(written) - set(arrived)), len(arrived) - len(set(arrived))
-    trial.notes.append(f"{missing} of {len(written)} lines were lost, or {missing / lines_per_second:.1f} s")
+    print(f"{missing} of {len(written)} lines were lost, or {missing / lines_per_second:.1f} s")
     trial.check(not repeated, f"{repeated} lines have arrived twice")
 
 
@@ -211,4 +210,4 @@ def converted_backend_outage(trial: Trial) -> None:
         given_up = release.metric(pod, "bulkhead_destination_dropped_records_total", "/mimir", "wal_full")
         trial.check(given_up > 0, f"{pod} has given up nothing for Mimir")
         trial.check(not release.metric(pod, "bulkhead_dropped_records_total", "scrape_full"), f"{pod} skipped scrapes")
-    trial.notes.append(f"Prometheus has {total - missing} of {total} scrapes")
+    print(f"Prometheus has {total - missing} of {total} scrapes")

@@ -4,12 +4,13 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-from kube import wait_for
-from release import Release
 from testkit.checks import Failed, expect
 from testkit.net import Json
-from traffic import Backend, Writer
-from trial import Trial, scenario
+
+from ..kube import wait_for
+from ..release import Release
+from ..traffic import Backend, Writer
+from ..trial import Trial, scenario
 
 JOBS = 100
 POLL_SECONDS = 2
@@ -78,7 +79,7 @@ def problems(trial: Trial) -> None:
         run_jobs(trial)
     listed = {f"{it['subject']}: {it['text']}" for response in responses for it in response.get("problems", [])}
     trial.check(responses and not listed, f"{len(responses)} responses have listed {sorted(listed)}")
-    trial.notes.append(f"{len(responses)} responses; {', '.join(it['text'] for it in responses[-1]['coverage'])}")
+    print(f"{len(responses)} responses; {', '.join(it['text'] for it in responses[-1]['coverage'])}")
 
     trial.on_node(writer.node, f"chmod 0700 /var/log/pods/{trial.namespace}_writer_*")
     token = {"credentials": {"name": "absent", "key": "token"}}

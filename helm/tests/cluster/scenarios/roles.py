@@ -4,13 +4,15 @@ import os
 from collections import Counter
 from pathlib import Path
 
-from kube import wait_for, wait_until_passes
-from release import Release
-from testkit.checks import Skipped, expect
+import pytest
+from testkit.checks import expect
 from testkit.net import Json
 from testkit.programs import Prometheus
-from traffic import Backend
-from trial import Trial, scenario
+
+from ..kube import wait_for, wait_until_passes
+from ..release import Release
+from ..traffic import Backend
+from ..trial import Trial, scenario
 
 ROLES = ("node", "pod", "service", "endpoints", "endpointslice", "ingress")
 # Both sides read these rules, whose keys are the same in both configurations.
@@ -171,7 +173,7 @@ def differences(ours: Counter[Target], theirs: Counter[Target]) -> set[str]:
 def roles(trial: Trial) -> None:
     """For each role, the active and dropped targets are equal, with their discovered and their final labels."""
     if not (program := os.environ.get("BULKHEAD_PROMETHEUS_BIN")):
-        raise Skipped("Prometheus 3 cannot be compiled, and BULKHEAD_PROMETHEUS_BIN is not set")
+        pytest.skip("Prometheus 3 cannot be compiled, and BULKHEAD_PROMETHEUS_BIN is not set")
     trial.create_namespace()
     Backend(trial)
     create_services(trial, create_pods(trial))
@@ -207,4 +209,4 @@ def roles(trial: Trial) -> None:
     wait_until_passes("equal targets after a change", compare, 90)
     release.check_log()
     equal = (f"{role} {before[role]}" for role in ROLES)
-    trial.notes.append(f"targets that are equal to Prometheus': {', '.join(equal)}")
+    print(f"targets that are equal to Prometheus': {', '.join(equal)}")

@@ -4,14 +4,16 @@ Prometheus gets each gateway's metrics twice here: it scrapes them, and `scrape.
 """
 
 import secrets
+import time
 
-from alerts import INTERVAL, SPEED
-from kube import wait_for, wait_until_passes
-from release import Release
-from testkit.checks import expect, interrupted
+from testkit.checks import expect
 from testkit.net import Json
-from traffic import Backend, Sender, Writer
-from trial import Trial, scenario
+
+from ..alerts import INTERVAL, SPEED
+from ..kube import wait_for, wait_until_passes
+from ..release import Release
+from ..traffic import Backend, Sender, Writer
+from ..trial import Trial, scenario
 
 # Kubelets update their volumes up to about 100 s apart.
 VOLUME_LAG_SECONDS = 100 / SPEED
@@ -49,7 +51,7 @@ def rotate(trial: Trial, release: Release, secret: str, key: str, value: str) ->
     trial.patch("Secret", secret, {"stringData": {key: value}})
     first, *others = [*release.pods(), *release.pods("collector")]
     release.update_volumes(first)
-    expect(not interrupted.wait(VOLUME_LAG_SECONDS), "the run was interrupted")
+    time.sleep(VOLUME_LAG_SECONDS)
     release.update_volumes(*others)
 
 

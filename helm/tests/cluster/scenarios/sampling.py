@@ -9,13 +9,15 @@ from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-from kube import is_ready, wait_for
-from release import Release
-from testkit.checks import Failed, Skipped
+import pytest
+from testkit.checks import Failed
 from testkit.net import Json
 from testkit.programs import Jaeger
-from traffic import Backend
-from trial import Row, Trial, scenario
+
+from ..kube import is_ready, wait_for
+from ..release import Release
+from ..traffic import Backend
+from ..trial import Row, Trial, scenario
 
 # These two equal those of pods/tracer.py.
 SPANS = 4
@@ -34,7 +36,7 @@ os.execv("/scratch/otelcol", ["otelcol", "--config", "yaml:" + sys.argv[2]])"""
 
 def program(variable: str) -> Path:
     if not (path := os.environ.get(variable)):
-        raise Skipped(f"a program cannot be compiled, and {variable} is not set")
+        pytest.skip(f"a program cannot be compiled, and {variable} is not set")
     return Path(path)
 
 
@@ -80,7 +82,7 @@ def count(trial: Trial, jaeger: Jaeger, traces: int) -> tuple[Row, set[int]]:
     lost = missing()
     row = Row("failed traces", len(failed), len(lost), sum(len(ids) > len(set(ids)) for ids in arrived.values()))
     others = arrived.keys() - failed
-    trial.notes.append(
+    print(
         f"of {len(failed)} failed traces, {len(lost - arrived.keys())} are absent and {len(lost & arrived.keys())} are"
         f" partial; {len(others)} of {traces - len(failed)} others have arrived"
     )

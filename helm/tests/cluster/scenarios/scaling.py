@@ -1,10 +1,11 @@
 """Replicas are added and removed while the backends are down, so every acknowledged record is on some volume."""
 
-from kube import wait_for
-from release import Release
 from testkit.checks import expect
-from traffic import Backend, Sender
-from trial import Trial, scenario
+
+from ..kube import wait_for
+from ..release import Release
+from ..traffic import Backend, Sender
+from ..trial import Trial, scenario
 
 WAITING_LOGS = ("bulkhead_waiting_records", 'destination="loki/logs"')
 
@@ -70,9 +71,7 @@ def pending_replica(trial: Trial) -> None:
     change(2, "none")
     wait_for("the Pending replica to be removed", lambda: len(release.pods()) == 2)
     backend.start()
-    trial.notes.append(
-        f"{wait_for('a report of orphaned records', orphaned, 120):.0f} records were reported as orphaned"
-    )
+    print(f"{wait_for('a report of orphaned records', orphaned, 120):.0f} records were reported as orphaned")
     trial.alerts.require("OrphanedWal", node="bulkhead-2")
     change(3, None)
     sender.finish()

@@ -3,15 +3,17 @@
 import json
 import os
 import secrets
+import time
 from collections.abc import Collection
 from dataclasses import dataclass
 
-from alerts import OF_OUTAGE
-from kube import wait_for, wait_until_passes
-from release import Release
-from testkit.checks import expect, interrupted
+from testkit.checks import expect
 from testkit.net import Json, fetch
-from trial import Trial, scenario
+
+from ..alerts import OF_OUTAGE
+from ..kube import wait_for, wait_until_passes
+from ..release import Release
+from ..trial import Trial, scenario
 
 SERVICES = ["checkout", "orders", "billing"]
 REPLICAS = ["bulkhead-0", "bulkhead-1", "bulkhead-2"]
@@ -92,7 +94,7 @@ def pause(trial: Trial, searcher: Searcher) -> None:
         marker.write_text(url)
         print(f"the web UI is at {url}; delete {marker} to continue", flush=True)
         while marker.exists():
-            expect(not interrupted.wait(0.5), "the run was interrupted")
+            time.sleep(0.5)
 
 
 @scenario(short=True)

@@ -2,11 +2,12 @@
 
 import ipaddress
 
-from release import METADATA, METADATA_LABELS, Release
 from testkit.checks import Failed
 from testkit.net import Json
-from traffic import Backend, Sender
-from trial import Trial, scenario
+
+from ..release import METADATA, METADATA_LABELS, Release
+from ..traffic import Backend, Sender
+from ..trial import Trial, scenario
 
 
 def start_job(trial: Trial, name: str, count: int, **spec: Json) -> None:

@@ -8,12 +8,13 @@ import urllib.request
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-from kube import wait_for, wait_until_passes
-from release import Release
-from testkit.checks import Skipped, expect
-from traffic import Backend, Writer
-from trial import Trial, scenario
+import pytest
+from testkit.checks import expect
 
+from ..kube import wait_for, wait_until_passes
+from ..release import Release
+from ..traffic import Backend, Writer
+from ..trial import Trial, scenario
 from .aks import start_nginx
 
 # Every report begins with this text, so a capture without it has seen nothing.
@@ -81,7 +82,7 @@ def tokens(trial: Trial) -> None:
     """The Secret is one of version 0.7, so Helm must generate the further keys."""
     trial.require_local("it captures the packets between the nodes")
     if not os.environ.get("BULKHEAD_NGINX_BIN"):
-        raise Skipped("BULKHEAD_NGINX_BIN is not set")
+        pytest.skip("BULKHEAD_NGINX_BIN is not set")
     trial.create_namespace(level="privileged")
     Backend(trial)
     release = Release(trial)

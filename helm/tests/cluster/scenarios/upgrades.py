@@ -3,13 +3,15 @@
 import re
 from pathlib import Path
 
-import documents
-from kube import ROOT, is_ready, wait_for
-from release import CHART, TIMEOUT, Release
-from testkit.checks import Skipped, expect
+import pytest
+from testkit.checks import expect
 from testkit.last_release import release_commit
-from traffic import Backend, Sender, Writer
-from trial import Trial, scenario
+
+from .. import documents
+from ..kube import ROOT, is_ready, wait_for
+from ..release import CHART, TIMEOUT, Release
+from ..traffic import Backend, Sender, Writer
+from ..trial import Trial, scenario
 
 
 def earlier_chart(trial: Trial) -> Path:
@@ -134,7 +136,7 @@ def autoscaler_helm_3(trial: Trial) -> None:
 def storage_class(trial: Trial) -> None:
     """The commands of the chart's README, without pauses. Only the namespace and the class are replaced."""
     if len(trial.settings.storage_classes) < 2:
-        raise Skipped("BULKHEAD_CLUSTER_STORAGE_CLASSES names only one class")
+        pytest.skip("BULKHEAD_CLUSTER_STORAGE_CLASSES names only one class")
     wanted = trial.settings.storage_classes[1]
     script = "".join(documents.code_blocks(documents.storage_procedure()))
     trial.create_namespace()

@@ -2,12 +2,13 @@
 
 import json
 
-import network
-from kube import wait_for, wait_until_passes
-from release import Release
 from testkit.checks import expect
-from traffic import Backend, Sender, Writer
-from trial import Trial, scenario
+
+from .. import network
+from ..kube import wait_for, wait_until_passes
+from ..release import Release
+from ..traffic import Backend, Sender, Writer
+from ..trial import Trial, scenario
 
 SECONDS = 180
 
@@ -61,7 +62,7 @@ def recommended(trial: Trial) -> None:
             expect([node["error"] for node in nodes] == [None] * 4, f"the nodes are {nodes}")
 
         wait_until_passes("a search of all nodes", check_search, SECONDS)
-        trial.notes.append(f"used: {usage(trial, release)}")
+        print(f"used: {usage(trial, release)}")
     release.check_log()
     release.check_log("collector")
 
