@@ -10,24 +10,29 @@ CARGO_TARGET_DIR=$(target_dir)
 export CARGO_TARGET_DIR
 export PYTHONDONTWRITEBYTECODE=1
 
-# run SCENARIO TARGET [ARGUMENT...]: TARGET is cargo's, or empty for this machine's.
-run() {
+# built TARGET: builds the programs, and sets `programs` to their directory. TARGET is empty for this machine's.
+built() {
     [ -n "${BULKHEAD_BIN_DIR:-}" ] ||
-        cargo build --locked --release ${2:+--target "$2"} --bin gateway --bin probe || exit
-    "privileged-probe/tests/languages/$1" "${BULKHEAD_BIN_DIR:-$CARGO_TARGET_DIR/${2:+$2/}release}" "${@:3}"
+        cargo build --locked --release ${1:+--target "$1"} --bin gateway --bin probe || exit
+    programs=${BULKHEAD_BIN_DIR:-$CARGO_TARGET_DIR/${1:+$1/}release}
 }
 
+# kernels TARGET [SUITE...]
+kernels() { built "$1" && privileged-probe/tests/languages/kernels.sh "$programs" "${@:2}"; }
+
 if [ "$1" = bench ]; then
-    run bench.py "" "${@:2}"
-    exit
+    # shellcheck disable=SC2119 # the lists are optional
+    need_python || fail "Python and the packages of scripts/requirements.txt cannot be installed"
+    built ""
+    PYTHONPATH+=:$ROOT/privileged-probe/tests exec "$PYTHON" -m languages.bench "$programs" "${@:2}"
 fi
 native=() arm64=() status=0
 for suite in "${@:2}"; do
     if [[ $suite = *:arm64 ]]; then arm64+=("$suite"); else native+=("$suite"); fi
 done
-if [ ${#native[@]} -gt 0 ] || [ ${#arm64[@]} -eq 0 ]; then run kernels.sh "" "${native[@]}" || status=$?; fi
+if [ ${#native[@]} -gt 0 ] || [ ${#arm64[@]} -eq 0 ]; then kernels "" "${native[@]}" || status=$?; fi
 if [ ${#arm64[@]} -gt 0 ]; then
     need_arm64_tools
-    run kernels.sh "$ARM64" "${arm64[@]}" || status=$?
+    kernels "$ARM64" "${arm64[@]}" || status=$?
 fi
 exit $status

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """`make bench-probe`: measures the probe's CPU and memory, and checks that its table shrinks after short processes."""
 
 import argparse
@@ -12,10 +11,10 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from node import Node, until
-from pods import attribution, two_pods
-from programs import HERE, build, programs
-from stacks import INCOMPLETE, count
+from .node import Node, until
+from .pods import attribution, two_pods
+from .programs import HERE, build, programs
+from .stacks import INCOMPLETE, count
 
 BPF_STATS = Path("/proc/sys/kernel/bpf_stats_enabled")
 MEMORY_INTERVAL_S = 20

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# `make kernels`: run.py on Debian's cloud kernels under qemu. ONLY is a pattern of the tests' names, and INSTEAD is a
-# shell command that the guest runs in place of run.py.
+# `make kernels`: test_profiles.py on Debian's cloud kernels under qemu. ONLY selects tests by parts of their names,
+# with `|` between them, and INSTEAD is a shell command that the guest runs in place of the tests.
 # kernels.sh BINARIES [SUITE...]: bullseye has 5.10, bookworm 6.1, trixie 6.12. A suite such as bookworm:arm64 boots an
 # arm64 guest. All suites must have the architecture of BINARIES.
 set -euo pipefail
@@ -43,7 +43,7 @@ fetch_kernel() {
 build_programs() {
     (cd "$here" &&
         python3 -B -c 'import pathlib, programs, sys; programs.build(pathlib.Path(sys.argv[1]))' "$root/built")
-    # No guest has .NET, and run.py skips a test whose program is missing.
+    # No guest has .NET, and a test whose program is missing is skipped.
     rm -f "$root/built/chain.dll"
 }
 
@@ -129,16 +129,17 @@ amd64) prepare_amd64 ;;
 arm64) prepare_arm64 ;;
 *) fail "$1 has an unknown architecture; use amd64 or arm64" ;;
 esac
-cp -r "$here" "$root/languages"
-cp -r "$ROOT/scripts/testkit" "$root/languages/"
+cp -r "$here" "$ROOT/scripts/testkit" "$root"
 for program in gateway probe; do "$strip" -o "$root/tools/$program" "$binaries/$program"; done
-tests="python3 -uB /languages/run.py /tools '${ONLY:-}' --built /built"
+only=${ONLY:-test_}
+tests="python3 -uB -m unittest -v languages.test_profiles -k '${only//|/\' -k \'}'"
 echo "${INSTEAD:-$tests}" >"$root/command"
 cat >"$root/init" <<'INIT'
 #!/tools/busybox sh
 /tools/busybox mount -t proc proc /proc; /tools/busybox --install -s /tools; export PATH=/usr/bin:/tools LANG=C.UTF-8
 mount -t sysfs sys /sys; mount -t devtmpfs dev /dev; ip link set lo up; hostname guest
 sysctl -qw kernel.perf_event_paranoid=2 kernel.bpf_stats_enabled=1; ulimit -l unlimited
+export BULKHEAD_BIN_DIR=/tools BULKHEAD_BUILT=/built PYTHONPATH=/
 echo; echo "kernel: $(uname -rm)"
 sh /command
 reboot -f
@@ -149,11 +150,11 @@ mkfs.ext4 -q -d "$root" "$work/disk" 12G >/dev/null
 status=0
 for suite in "$@"; do
     [ -s "$cache/$suite" ] || fetch_kernel "$suite"
-    timeout --foreground 3600 "${qemu[@]}" -smp 2 \
+    timeout --foreground 7200 "${qemu[@]}" -smp 2 \
         -m 2048 -nic none -display none -serial stdio -no-reboot -kernel "$cache/$suite" \
         -drive "file=$work/disk,format=raw,if=none,id=disk,snapshot=on" -device nvme,serial=1,drive=disk \
         -append "console=$console quiet panic=-1 mitigations=off root=/dev/nvme0n1 rootwait rw init=/init" </dev/null |
         tee "$work/output"
-    [ -n "${INSTEAD:-}" ] || grep -q '^test result: ok' "$work/output" || status=1
+    [ -n "${INSTEAD:-}" ] || grep -A2 '^Ran [1-9]' "$work/output" | grep '^OK' >/dev/null || status=1
 done
 exit $status

@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
-from node import Node, until
+from .node import Node, until
 
 
 def cgroup_root() -> Path | None:

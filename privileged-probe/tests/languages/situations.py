@@ -7,15 +7,15 @@ import signal
 import subprocess
 import time
 from collections.abc import Callable
-from functools import partial
 from pathlib import Path
+from unittest import SkipTest
 
-from node import Node, until
-from programs import NATIVE, runtimes
-from stacks import INCOMPLETE, check, count, measure
-from testkit.checks import Skipped, Test
 from testkit.net import free_port
 from testkit.process import Process
+
+from .node import Node, until
+from .programs import NATIVE
+from .stacks import INCOMPLETE, SAMPLES, check, count, measure
 
 NGINX = """daemon off; master_process off; pid {directory}/nginx.pid; error_log stderr; events {{}}
 http {{ access_log off; keepalive_requests 8; server {{
@@ -46,13 +46,13 @@ def with_own_c_library(node: Node, directory: Path, mode: str) -> tuple[Process,
     return process, upgrade
 
 
-def upgraded_library(node: Node, directory: Path, samples: int) -> str:
+def upgraded_library(node: Node, directory: Path) -> str:
     process, upgrade = with_own_c_library(node, directory, "busy")
     with process:
         measure(node, process, NATIVE, 10)
         upgrade()
         until("the new mapping", lambda: count(node.stacks(process.child.pid), "main;(.*cos|.*libm)"))
-        return check(measure(node, process, "^_start;__libc_start_main;", samples), "^_start;__libc_start_main;.*main")
+        return check(measure(node, process, "^_start;__libc_start_main;", SAMPLES), "^_start;__libc_start_main;.*main")
 
 
 def library_deleted_before_the_first_sample(node: Node, directory: Path) -> str:
@@ -62,17 +62,17 @@ def library_deleted_before_the_first_sample(node: Node, directory: Path) -> str:
         upgrade()
         stacks = measure(node, process, "main", 10)
         if count(stacks, "__libc_start_main"):
-            raise Skipped("the probe has read the library during the program's start")
+            raise SkipTest("the probe has read the library during the program's start")
         text = until("the explanation", lambda: node.explanations(process.child.pid, "deleted_file"))
     assert "libraries-wait/libc.so.6" in text and "Restart" in text, text
     return text
 
 
-def forks(node: Node, directory: Path, samples: int) -> str:
+def forks(node: Node, directory: Path) -> str:
     with node.run(shutil.copy(directory / "situations", directory / "forks"), "fork"):
         until("the parent's table", lambda: count(node.stacks("forks"), NATIVE))
         since = time.time() + 1
-        until("samples", lambda: count(node.stacks("forks", since), NATIVE) >= samples)
+        until("samples", lambda: count(node.stacks("forks", since), NATIVE) >= SAMPLES)
         stacks = node.stacks("forks", since)
 
     # A child that exits has no user stack any more.
@@ -97,10 +97,10 @@ def debug_file(node: Node, directory: Path) -> str:
         return check(measure(node, second, NATIVE, 10), NATIVE)
 
 
-def nginx(node: Node, directory: Path, samples: int) -> str:
+def nginx_with_tls(node: Node, directory: Path) -> str:
     program = shutil.which("nginx", path="/usr/sbin")
     if not program:
-        raise Skipped("nginx is not installed")
+        raise SkipTest("nginx is not installed")
 
     port, pem = free_port(), directory / "tls.pem"
     request = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=test"]
@@ -110,12 +110,18 @@ def nginx(node: Node, directory: Path, samples: int) -> str:
     with node.run(program, "-e", "stderr", "-c", directory / "nginx.conf") as server:
         until("nginx to listen", (directory / "nginx.pid").exists)
         with node.run("/usr/bin/python3", "-c", TLS_CLIENT, port):
-            return check(measure(node, server, "SSL_", samples), "main;")
+            return check(measure(node, server, "SSL_", SAMPLES), "main;")
 
 
-def asp_net(node: Node, directory: Path, dotnet: str, samples: int) -> str:
+def require_dotnet(directory: Path, dotnet: str) -> None:
+    if not Path(dotnet).is_absolute() or not (directory / "chain.dll").exists():
+        raise SkipTest(".NET is not installed")
+
+
+def asp_net(node: Node, directory: Path, dotnet: str) -> str:
+    require_dotnet(directory, dotnet)
     with node.run(dotnet, directory / "chain.dll", "shop") as process:
-        stacks = measure(node, process, "Microsoft.AspNetCore.Server.Kestrel.*;Shop.Server.Cart", samples // 10)
+        stacks = measure(node, process, "Microsoft.AspNetCore.Server.Kestrel.*;Shop.Server.Cart", SAMPLES // 10)
 
     frames = [(frame, n) for stack, n in stacks for frame in stack.split(";")]
     unnamed = sum(n for frame, n in frames if frame.startswith("[dotnet]"))
@@ -128,6 +134,7 @@ def asp_net(node: Node, directory: Path, dotnet: str, samples: int) -> str:
 
 def dotnet_without_names(node: Node, directory: Path, dotnet: str) -> str:
     """The probe cannot read the assembly, so the profile names the setting that helps, and that setting does help."""
+    require_dotnet(directory, dotnet)
     hidden = directory / "hidden"
     hidden.mkdir()
     for name in ("chain.dll", "chain.runtimeconfig.json"):
@@ -145,21 +152,3 @@ def dotnet_without_names(node: Node, directory: Path, dotnet: str) -> str:
             return check(measure(node, process, pattern, 50), pattern)
         finally:
             Path(f"/tmp/perf-{process.child.pid}.map").unlink(missing_ok=True)
-
-
-def tests(node: Node, directory: Path, samples: int) -> dict[str, Test]:
-    found: dict[str, Test] = {
-        "an upgraded library": partial(upgraded_library, node, directory, samples),
-        "a library that was never read": partial(library_deleted_before_the_first_sample, node, directory),
-        "forks": partial(forks, node, directory, samples),
-        "a debug file that is installed later": partial(debug_file, node, directory),
-        "nginx with TLS": partial(nginx, node, directory, samples),
-    }
-
-    installed = [path for path in runtimes("dotnet") if Path(path).is_absolute()]
-    if not installed or not (directory / "chain.dll").exists():
-        print("SKIP languages, ASP.NET: it is not installed")
-        return found
-
-    found["dotnet with a map file"] = partial(dotnet_without_names, node, directory, installed[0])
-    return found | {f"ASP.NET on {path}": partial(asp_net, node, directory, path, samples) for path in installed}

@@ -4,14 +4,15 @@ import os
 import re
 import time
 
-from node import Node, Stacks, until
 from testkit.checks import Failed
 from testkit.process import Process
+
+from .node import Node, Stacks, until
 
 INCOMPLETE = r"(^|;)\[(truncated|python|java|javascript|php|ruby|dotnet|unknown)"
 RUNTIME_THREADS = r"Thread::call_run|PlatformWorkerThread|runtime\.m(start|call)"
 # A few hundred samples cannot distinguish 99 % from 100 %; `make bench-probe` takes more.
-SHARE_MIN = 0.9
+SAMPLES, SHARE_MIN = 150, 0.9
 
 
 def count(stacks: Stacks, pattern: str = "") -> int:

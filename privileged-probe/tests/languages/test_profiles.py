@@ -1,40 +1,53 @@
-#!/usr/bin/env python3
 """Profiles a program in each language with the built probe and gateway.
 
 The stacks must be complete, with the right names in the order of the calls. A program with forged runtime structures or
-a hostile map file must not affect the others.
+a hostile map file must not affect the others. BULKHEAD_BUILT may name a directory with the compiled programs.
+
+The guests of kernels.sh have no pytest, so these tests use only `unittest`. pytest runs them too.
 """
 
-import argparse
 import os
 import re
 import shutil
-import sys
-import tempfile
 import time
-from functools import partial
+from collections.abc import Callable
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
+from unittest import SkipTest, TestCase
 
-import situations
-from node import Node, until
-from pods import attribution, cgroup_root, two_pods
-from programs import HERE, JAVA, NATIVE, build, programs, runtimes
-from reclaim import evict_files
-from stacks import INCOMPLETE, SHARE_MIN, check, count, measure
-from testkit.checks import Skipped, Test, run_tests
 from testkit.process import Process
 
+from . import situations
+from .node import Node, until
+from .pods import attribution, cgroup_root, two_pods
+from .programs import HERE, JAVA, NATIVE, build, programs, runtimes
+from .reclaim import evict_files
+from .stacks import INCOMPLETE, SAMPLES, SHARE_MIN, check, count, measure
 
-def language(node: Node, command: list[Any], pattern: str, samples: int) -> str:
+
+def binaries() -> Path:
+    return Path(os.environ["BULKHEAD_BIN_DIR"])
+
+
+def disabled_features(node: Node) -> dict[str, str]:
+    features = until("the probe", lambda: node.report("hello"))["features"]
+    return {feature["name"]: feature["reason"] for feature in features if not feature["on"]}
+
+
+def program(node: Node, directory: Path, name: str) -> str:
+    _, command, required, pattern = next(one for one in programs(directory) if one[0] == name)
+    if not (required.is_absolute() and required.exists()) or command[0] in ("java", "dotnet"):
+        raise SkipTest("it is not installed")
+
     with node.run(*command) as process:
-        stacks = measure(node, process, pattern, samples)
+        stacks = measure(node, process, pattern, SAMPLES)
     for leftover in (f"/tmp/perf-{process.child.pid}.map", f"/tmp/jit-{process.child.pid}.dump"):
         Path(leftover).unlink(missing_ok=True)
     return check(stacks, pattern)
 
 
-def liar(node: Node, directory: Path) -> str:
+def forged_runtime_structures(node: Node, directory: Path) -> str:
     with node.run(directory / "liar") as process:
         measure(node, process, r"^\[truncated: depth];\[python];", 10)
     until(
@@ -69,7 +82,7 @@ def map_files(node: Node, directory: Path) -> str:
     return "a pipe, 10 GiB and a link out of the root are refused"
 
 
-def off_cpu(node: Node) -> str:
+def off_cpu(node: Node, _: Path) -> str:
     with node.run("/usr/bin/python3", HERE / "sleep.py") as process:
         measure(node, process, "long_wait.*nanosleep", 10_000, "off_cpu")
         until(
@@ -78,7 +91,7 @@ def off_cpu(node: Node) -> str:
     return "both sleeping functions are named"
 
 
-def sender(node: Node) -> str:
+def sender_without_a_pid(node: Node, _: Path) -> str:
     def service() -> Any:
         rows = node.gateway.get("/api/v1/services").json()["services"]
         return next((row for row in rows if row["name"] == "orders" and len(row["instances"]) == 2), None)
@@ -120,7 +133,10 @@ def closed_directory(node: Node, directory: Path) -> str:
     return "the directory is reported, and names follow when it is opened"
 
 
-def evicted_jvm(node: Node, directory: Path, samples: int) -> str:
+def java_with_evicted_pages(node: Node, directory: Path) -> str:
+    if not (directory / "Chain.class").exists():
+        raise SkipTest("Java is not installed")
+
     # Only pages that no other process maps are evicted, so this JVM gets its own library and archive.
     home = Path(runtimes("java")[0]).resolve().parent.parent
     for file in filter(Path.is_file, home.rglob("*")):
@@ -134,18 +150,21 @@ def evicted_jvm(node: Node, directory: Path, samples: int) -> str:
     with node.run(directory / "jvm/bin/java", "-cp", directory, "Chain") as process:
         measure(node, process, JAVA, 10)
         if not evict_files(process.child.pid):
-            raise Skipped("this kernel cannot evict the pages of another process")
+            raise SkipTest("this kernel cannot evict the pages of another process")
         since = time.time() + 1
         until("samples", lambda: count(node.stacks(process.child.pid, since)))
         since = time.time() + 1
-        until("samples", lambda: count(node.stacks(process.child.pid, since)) >= samples)
+        until("samples", lambda: count(node.stacks(process.child.pid, since)) >= SAMPLES)
         stacks = node.stacks(process.child.pid, since)
     named = 1 - count(stacks, INCOMPLETE) / count(stacks)
     assert named >= SHARE_MIN and count(stacks, JAVA), stacks
     return f"{named:.2%} of {count(stacks)} samples have their names"
 
 
-def pods(node: Node, directory: Path) -> str:
+def short_processes_in_two_pods(node: Node, directory: Path) -> str:
+    if not cgroup_root():
+        raise SkipTest("no writable cgroup2 is mounted")
+
     with two_pods(node, directory, 40_000, 20_000):
         until("samples in pods", lambda: attribution(node)["right"] >= 100)
     counts = attribution(node)
@@ -153,13 +172,13 @@ def pods(node: Node, directory: Path) -> str:
     return str(counts)
 
 
-def pid_namespace(binaries: Path, directory: Path) -> str:
+def pid_namespace(_: Node, directory: Path) -> str:
     """The probe runs on a node that is itself a container. It must sample only the program inside that node."""
     inside, outside = (shutil.copy(directory / "c", directory / name) for name in ("inside", "outside"))
     # The shell stays process 1, because the probe changes its user and would then not be killed with `unshare`.
     script = f'nice unshare --pid --fork {inside} & "$@"; exit'
     wrapper = ["unshare", "--pid", "--kill-child", "--mount-proc", "sh", "-c", script, "sh"]
-    with Node(binaries, "--window=1s", wrapper=wrapper) as node, node.run("nice", outside):
+    with Node(binaries(), "--window=1s", wrapper=wrapper) as node, node.run("nice", outside):
 
         def pids() -> dict[str, int]:
             return {one["comm"]: one["pid"] for group in node.process_groups() for one in group["processes"]}
@@ -171,62 +190,71 @@ def pid_namespace(binaries: Path, directory: Path) -> str:
     return f"the program in the pod has the PID {pid}, and the one outside is not sampled"
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("binaries", type=Path)
-    parser.add_argument("only", nargs="?", default="", help="run only the tests that match this regular expression")
-    parser.add_argument("--samples", type=int, default=150)
-    parser.add_argument("--built", type=Path, help="directory with the compiled programs")
-    options = parser.parse_args()
-    if os.geteuid() != 0:
-        print("SKIP languages: the probe needs root")
-        return 0
-    with (
-        tempfile.TemporaryDirectory(dir="/var/tmp") as scratch,
-        Node(options.binaries, "--window=1s", "--off-cpu-ms=10") as node,
-    ):
-        features = until("the probe", lambda: node.report("hello"))["features"]
-        off = {feature["name"]: feature["reason"] for feature in features if not feature["on"]}
+class Profiles(TestCase):
+    """All tests share one node, so those of hostile programs come before `test_program` in the alphabet."""
+
+    node: Node
+    directory: Path
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        if os.geteuid() != 0:
+            raise SkipTest("the probe needs root")
+        scratch = cls.enterClassContext(TemporaryDirectory(dir="/var/tmp"))
+        cls.directory = Path(os.environ.get("BULKHEAD_BUILT", scratch)).absolute()
+        cls.node = cls.enterClassContext(Node(binaries(), "--window=1s", "--off-cpu-ms=10"))
+
+        off = disabled_features(cls.node)
         assert "verifier" not in str(off), off
         if "cpu" in off:
-            print(f"SKIP languages: {off['cpu']}")
-            return 0
+            raise SkipTest(off["cpu"])
         assert "off_cpu" not in off, off
-        until("the probe's first status", node.report)
-        directory = (options.built or Path(scratch)).absolute()
-        build(directory)
-        tests: dict[str, Test] = {
-            "forged runtime structures": partial(liar, node, directory),
-            "map files": partial(map_files, node, directory),
-            "off-CPU": partial(off_cpu, node),
-            "a sender without a PID": partial(sender, node),
-            "a closed directory": partial(closed_directory, node, directory),
-            "a node in a PID namespace": partial(pid_namespace, options.binaries, directory),
-        }
-        tests |= situations.tests(node, directory, options.samples)
-        if (directory / "Chain.class").exists():
-            tests["java with evicted pages"] = partial(evicted_jvm, node, directory, options.samples)
-        else:
-            print("SKIP languages, java with evicted pages: it is not installed")
-        if cgroup_root():
-            tests["short processes in two pods"] = partial(pods, node, directory)
-        else:
-            print("SKIP languages, pods: no writable cgroup2 is mounted")
-        for name, command, required, pattern in programs(directory):
-            if required.is_absolute() and required.exists() and command[0] not in ("java", "dotnet"):
-                tests[name] = partial(language, node, command, pattern, options.samples)
-            else:
-                print(f"SKIP languages, {name}: it is not installed")
-        code = run_tests({name: test for name, test in tests.items() if re.search(options.only, name)}, jobs=2)
-        status = node.report()
+        until("the probe's first status", cls.node.report)
+        build(cls.directory)
+
+    @classmethod
+    def tearDownClass(cls) -> None:
+        node, status = cls.node, cls.node.report()
         capabilities = re.findall(r"CapEff:\s+0*(\w+)", Path(f"/proc/{node.probe.child.pid}/status").read_text())[0]
-        cost = status["bpf_ns"] / sum(cpu["samples"] for cpu in status["cpus"]) / 1000
-        summary = f"probe: lost {node.counts('lost')}, capabilities 0x{capabilities}, disabled {sorted(off)}"
-        print(summary + (f", {cost:.0f} us of BPF per sample" if cost else ""))
-        if code:
-            print(node.counts("files_refused"), node.counts("runtime_faults"), node.probe.log.read_text()[-2000:])
-        return code
+        print(
+            f"probe: lost {node.counts('lost')}, capabilities 0x{capabilities}, disabled {[*disabled_features(node)]}"
+        )
+        if status["bpf_ns"]:
+            print(f"{status['bpf_ns'] / sum(cpu['samples'] for cpu in status['cpus']) / 1000:.0f} us of BPF per sample")
 
 
-if __name__ == "__main__":
-    sys.exit(main())
+def add_test(case: Callable[..., str], *arguments: str) -> None:
+    """Adds a test that calls the function with the node and the directory, and prints the figures that it returns."""
+
+    def test(self: Profiles) -> None:
+        try:
+            print(case(self.node, self.directory, *arguments))
+        except AssertionError as error:
+            counts = [self.node.counts(name) for name in ("files_refused", "runtime_faults")]
+            error.add_note(f"{counts}\n{self.node.probe.log.read_text()[-2000:]}")
+            raise
+
+    setattr(Profiles, f"test_{case.__name__}" + "".join(f"[{argument}]" for argument in arguments), test)
+
+
+for case in (
+    forged_runtime_structures,
+    map_files,
+    off_cpu,
+    sender_without_a_pid,
+    closed_directory,
+    java_with_evicted_pages,
+    short_processes_in_two_pods,
+    pid_namespace,
+    situations.upgraded_library,
+    situations.library_deleted_before_the_first_sample,
+    situations.forks,
+    situations.debug_file,
+    situations.nginx_with_tls,
+):
+    add_test(case)
+add_test(situations.dotnet_without_names, runtimes("dotnet")[0])
+for dotnet in runtimes("dotnet"):
+    add_test(situations.asp_net, dotnet)
+for name, *_ in programs(Path()):
+    add_test(program, name)
