@@ -79,8 +79,7 @@ images:
 
 # Generates docs/reference/nixos.md, vm-tests/runner/nodes.json and the units of the .deb from the NixOS modules.
 nodes:
-	@cargo test --locked --workspace --profile ci --no-run --tests
-	@PYTHONPATH=scripts python3 -B nix/tests/run.py --write
+	@BULKHEAD_REGENERATE=1 PYTEST_ADDOPTS="-k Generated" scripts/test-slow.sh flake
 	@PYTHONPATH=scripts python3 -B packaging/units.py --write
 
 # Runs the benchmarks. Compare results only within one run. `make bench ROUNDS=1 SECONDS_A_LANE=5` is a smoke test.

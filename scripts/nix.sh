@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# `make nix [CHECK=NAME]` installs what nix/tests/build.py needs, and runs it.
+# `make nix [CHECK=NAME]` installs what nix/tests/test_builds.py needs, and runs it.
 set -euo pipefail
 ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/lib.sh"
@@ -15,4 +15,15 @@ pkg-config libzstd || fail "the headers of zstd are missing: apt-get install lib
 need_conda helm kubernetes-helm || true
 
 need_python_sdk || fail "OpenTelemetry's SDK cannot be installed; the output of pip is above"
-exec python3 -B nix/tests/build.py "$BULKHEAD_SDK_PYTHON" "$@"
+# shellcheck disable=SC2119 # the lists are optional
+need_python || fail "pytest cannot be installed; the output of pip is above"
+
+file=nix/tests/test_builds.py tests=() checks=()
+for name; do
+    case $name in
+    run | run-quick) tests+=("$file::test_${name/-/_}") ;;
+    *) checks+=("$name") ;;
+    esac
+done
+[ ${#checks[@]} -eq 0 ] || tests+=("$file::test_checks")
+BULKHEAD_CHECKS=${checks[*]} exec "$PYTHON" -m pytest -v -s -ra ${JUNIT:+"--junit-xml=$JUNIT"} "${tests[@]:-$file}"

@@ -14,7 +14,6 @@ prepare_suite() {
     fi
     CARGO_TARGET_DIR=$(target_dir)
     export CARGO_TARGET_DIR BULKHEAD_BIN_DIR=$CARGO_TARGET_DIR/$TEST_PROFILE
-    # shellcheck disable=SC2119 # the lists are optional
     need_python || fail "pytest cannot be installed; the output above says why"
     need_nextest || fail "cargo-nextest cannot be installed; the output above says why"
 }
@@ -43,6 +42,11 @@ need_tools_of_slow_tests() {
     need_prometheus
     provide BULKHEAD_NODE_EXPORTER unpacked prometheus-node-exporter usr/bin/prometheus-node-exporter
     need_conda go go
+}
+
+need_chart_tools() {
+    need_python helm/tests/requirements.txt || fail "the packages of helm/tests/requirements.txt cannot be installed"
+    need_conda helm kubernetes-helm
 }
 
 build_tests() {

@@ -22,7 +22,9 @@ def printed_skips(output: str) -> dict[str, str]:
 def skips_of(test: ElementTree.Element) -> dict[str, str]:
     skips = printed_skips(test.findtext("system-out", ""))
     for skipped in test.findall("skipped"):
-        skips[test.attrib["name"]] = skipped.get("message", "")
+        # Tests that share a reason are listed once if their message has the form `name: reason`.
+        name, _, reason = skipped.get("message", "").partition(": ")
+        skips |= {name: reason} if reason else {test.attrib["name"]: name}
     return skips
 
 
@@ -52,8 +54,8 @@ def main() -> int:
         if not (logs := sorted(directory.glob("*.log"))):
             failures.append(f"{directory} has no results; the output above says why no step has run")
         for log in logs:
-            report = log.with_suffix(".xml")
-            own = list(ElementTree.parse(report).iter("testcase")) if report.exists() else []
+            reports = [*directory.glob(f"{log.stem}.xml"), *directory.glob(f"{log.stem}-alone.xml")]
+            own = [test for report in reports for test in ElementTree.parse(report).iter("testcase")]
             failed = [title(test) for test in own if has_failed(test)]
             if not failed and log.with_suffix(".failed").exists():
                 failed = [f"the step {log.stem}; see {log}"]

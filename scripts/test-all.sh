@@ -9,6 +9,7 @@ ROOT=$(cd "$(dirname "$0")/.." && pwd)
 cd "$ROOT" || exit 1
 
 SIMULATOR_PARTS=5 CLUSTER_PARTS=3
+TESTS=unprivileged-gateway/tests
 # This long test of the simulator has no seeds, so it has a step of its own.
 TENANTS_TEST=of_5000_tenants_1000_fail
 mapfile -t STEPS < <(
@@ -38,7 +39,7 @@ provide_or_skip() {
 # Checks the .deb of the programs, the SBOM, and the Dockerfile without building it.
 packages() {
     need systemd-analyze systemd "checking the units" && need /bin/kill procps "checking the units" || return 1
-    python3 packaging/check.py "$BULKHEAD_BIN_DIR" || return 1
+    pytest -rP packaging || return 1
     echo "SKIP images: the Dockerfile was checked but not built; \`make images\` builds it"
 }
 
@@ -48,31 +49,33 @@ manual() {
     need openssl openssl "the recipes' certificates"
     need ip iproute2 "a network namespace"
     need_prometheus
-    python3 -B unprivileged-gateway/tests/manual "$BULKHEAD_BIN_DIR"
+    pytest -n 3 "$TESTS/manual"
 }
 
 instructions() {
     need valgrind valgrind "counting instructions" || { echo "SKIP instructions: valgrind is missing" && return; }
-    cargo build --locked --workspace --profile ci --example transcode_bench &&
-        python3 -B unprivileged-gateway/tests/benches/instructions.py "$BULKHEAD_BIN_DIR"
+    cargo build --locked --workspace --profile ci --example transcode_bench && pytest -rP "$TESTS/benches"
 }
 
-# scenarios_with WORD: runs the scenarios of the files that contain the word.
-scenarios_with() {
-    local modules
-    mapfile -t modules < <(cd unprivileged-gateway/tests/e2e && grep -rlw "$1" | sed -E 's#(/|\.rs$).*#::#')
-    [ ${#modules[@]} -gt 0 ] || fail "no scenario uses $1"
+# scenarios FILTER [OPTION...]: runs the quick and the slow scenarios that a filter of nextest selects.
+scenarios() {
     need_tools_of_slow_tests
-    cargo test --locked --workspace --profile ci --test e2e -- --include-ignored --test-threads "$SCENARIO_THREADS" \
-        "${modules[@]}"
+    nextest default --run-ignored=all --filterset="binary(e2e) & ($1)" "${@:2}"
+}
+
+# Runs the scenarios of the files that use Prometheus 3.
+prometheus_3_scenarios() {
+    local modules
+    provide_or_skip BULKHEAD_PROMETHEUS_3 prometheus_3 prometheus
+    modules=$(cd "$TESTS/e2e" && grep -rlw BULKHEAD_PROMETHEUS_3 | sed -E 's#(/|\.rs$).*##' | paste -sd'|')
+    scenarios "test(/^($modules)::/)"
 }
 
 # Compares the gateway with Prometheus 3 on the same certificates, names, responses, metrics pages and OTLP requests.
 differential() {
     provide_or_skip BULKHEAD_PROMETHEUS_3 prometheus_3 prometheus
     need openssl openssl "certificates of targets" && need ip iproute2 "a network namespace" || return 1
-    cd unprivileged-gateway/tests/real &&
-        python3 -B -m differential "$BULKHEAD_BIN_DIR/gateway" "$BULKHEAD_PROMETHEUS_3"
+    pytest -rP "$TESTS/real/differential"
 }
 
 # Runs converted chains of components, and compares their records with those of the old programs or of their models.
@@ -80,15 +83,14 @@ connections() {
     provide_or_skip BULKHEAD_PROMETHEUS_3 prometheus_3 prometheus
     provide_or_skip BULKHEAD_OTELCOL_CONNECTIONS_BIN otelcol otelcol-connections
     need_journal_remote || return 1
-    cd unprivileged-gateway/tests/real && python3 -B -m connections \
-        "$BULKHEAD_BIN_DIR/gateway" "$BULKHEAD_OTELCOL_CONNECTIONS_BIN" "$BULKHEAD_PROMETHEUS_3"
+    pytest -n 12 "$TESTS/real/connections"
 }
 
 # Replaces the programs of the last release with the current ones, under load.
 upgrade() {
     need_release_programs ||
         { echo "SKIP upgrade: this clone lacks the last release; run \`git fetch --unshallow\`" && return; }
-    python3 -B unprivileged-gateway/tests/contract/upgrade.py "$BULKHEAD_BIN_DIR" "$BULKHEAD_RELEASE_BIN_DIR"
+    pytest -rP -n 2 "$TESTS/contract/test_upgrade.py"
 }
 
 # Profiles a program in each language. The probe's user cannot enter a directory such as /root, so the test gets a copy
@@ -110,13 +112,13 @@ languages() {
     [ ! -d "$dotnet" ] || cp -r "$dotnet"/{dotnet,host,shared} "$copy"
     chmod -R a+rX "$copy"
 
-    BULKHEAD_RUNTIMES=${BULKHEAD_RUNTIMES:-$copy} python3 -B privileged-probe/tests/languages/run.py "$BULKHEAD_BIN_DIR"
+    BULKHEAD_RUNTIMES=${BULKHEAD_RUNTIMES:-$copy} pytest -rP privileged-probe/tests/languages
 }
 
 # Tests the modules' units and the package on Debian in a container. `make vm` runs all scenarios in virtual machines.
 machine() {
     scripts/vm.sh --light smoke first-boot late-containers reboot &&
-        python3 -B packaging/installed.py "$CARGO_TARGET_DIR/vm" \
+        "$PYTHON" packaging/installed.py "$CARGO_TARGET_DIR/vm" \
             "$(unpacked prometheus-node-exporter usr/bin/prometheus-node-exporter)"
 }
 
@@ -134,7 +136,7 @@ cluster() {
 run_check() {
     case $1 in
     lint | test | advisories | nix) "scripts/$1.sh" ;;
-    alerts) need_prometheus && python3 -B helm/monitoring/check.py "${BULKHEAD_PROMTOOL:-}" ;;
+    alerts) need_prometheus && pytest helm/monitoring ;;
     sabotage) need patch patch "the sabotage tests" && scripts/sabotage.sh ;;
     tenants) cargo test --locked --profile simulator -p simulator -- --ignored "$TENANTS_TEST" ;;
     simulator-*)
@@ -147,19 +149,16 @@ run_check() {
 run_check_of_programs() {
     case $1 in
     packages | manual | instructions | differential | connections | upgrade | languages) "$1" ;;
-    response-times) BULKHEAD_ALONE=1 scenarios_with timed ;;
-    helm-3) provide_or_skip BULKHEAD_HELM_3 helm_3 && helm/tests/run.sh ;;
-    prometheus-3)
-        provide_or_skip BULKHEAD_PROMETHEUS_3 prometheus_3 prometheus
-        scenarios_with BULKHEAD_PROMETHEUS_3
-        ;;
+    response-times) BULKHEAD_ALONE=1 scenarios "test(::timed_)" --test-threads=1 ;;
+    helm-3) provide_or_skip BULKHEAD_HELM_3 helm_3 && need_chart_tools && pytest -n 2 helm/tests/rendered ;;
+    prometheus-3) prometheus_3_scenarios ;;
     browser) need_python_sdk; web_ui ;;
     machine) skip_if_unavailable "whole machine" machine ;;
     real) scripts/real.sh --short ;;
     edges) scripts/edges.sh ;;
-    weeks) endurance ;;
+    weeks) BULKHEAD_DAYS=28 BULKHEAD_BACKLOG_MINUTES=60 scripts/test-slow.sh endurance ;;
     cluster-*) skip_if_unavailable cluster cluster "${1#*-}" ;;
-    *) RESULTS_NAME=all/$1/steps scripts/test-slow.sh "$1" ;;
+    *) scripts/test-slow.sh "$1" ;;
     esac
 }
 

@@ -12,8 +12,8 @@ cd "$ROOT" || exit 1
 
 python_tests() {
     need zstd zstd "unpacking storage directories"
-    pytest -n 4 scripts unprivileged-gateway/tests/{contract/test_storage.py,real/connections/test_table.py} \
-        -k 'not test_storage or backlog-killed'
+    pytest -n 4 scripts unprivileged-gateway/tests/{contract/test_storage.py,real/connections} \
+        -k 'test_steps or backlog-killed or test_table'
 }
 
 # Fails if `make run` would have to compile a crate again after the build of the tests.

@@ -1,50 +1,55 @@
 """Tests that steps.sh and summary.py let no failure and no unlisted skip pass, and that a run can be continued."""
 
 import sys
-from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from testkit.checks import expect_equal, run_tests
+import pytest
+from testkit.checks import expect_equal
 from testkit.process import output, run
 
 ROOT = Path(__file__).resolve().parent.parent
-TWO_TESTS = "echo 'test a::one ... ok'; echo 'test a::two ... ok'; echo 'test result: ok. 2 passed; 0 failed'"
-SKIPPING_SCRIPT = """python3 -B -c 'from testkit.checks import Skipped, run_tests
-def known(): raise Skipped("why")
-run_tests({"known": known, "other": str}, jobs=1)'"""
-BROKEN_SCRIPT = """python3 -B -c 'from testkit.checks import run_tests
-run_tests({"last": str, "broken": {}.popitem, "other": str}, jobs=1, alone=["last"])'"""
+
+
+def two_tests(first: str) -> str:
+    """Returns a command that lets pytest run a test with this body, and one that passes."""
+    source = f"import pytest\ndef test_first(): {first}\ndef test_second(): pass"
+    options = "-q -o junit_logging=system-out -p no:xdist --junit-xml=$JUNIT"
+    return f"cd $RESULTS && echo '{source}' >test_two.py && {sys.executable} -m pytest {options}"
+
+
 CASES = {
-    "passing tests": (TWO_TESTS, 0, "2 passed, 0 failed, 0 skipped"),
-    "a listed skip": (f"echo 'SKIP known: no: disk [in a::one]'; {TWO_TESTS}", 0, "1 passed, 0 failed, 1 skipped"),
-    "an unlisted skip": (f"echo 'SKIP known too: why [in a::one]'; {TWO_TESTS}", 1, "1 passed, 1 failed, 0 skipped"),
-    "a skip of a script": (f"echo 'SKIP known: why'; {TWO_TESTS}", 0, "2 passed, 0 failed, 1 skipped"),
-    "a skip in one thread": (f"echo 'SKIP known: why [in main]'; {TWO_TESTS}", 0, "1 passed, 0 failed, 1 skipped"),
-    "a skip in Python": (SKIPPING_SCRIPT, 0, "1 passed, 0 failed, 1 skipped"),
-    "an exception in Python": (BROKEN_SCRIPT, 1, "2 passed, 1 failed, 0 skipped"),
-    "an ignored test": (f"echo 'test a::slow ... ignored, why'; {TWO_TESTS}", 1, "2 passed, 1 failed, 0 skipped"),
-    "a slow test": (f"echo 'test a::slow ... ignored, slow'; {TWO_TESTS}", 0, "2 passed, 0 failed, 0 skipped"),
-    "a whole suite": (f"{TWO_TESTS}; echo '7 passed, 2 failed, 0 skipped'", 1, "7 passed, 2 failed, 0 skipped"),
+    "passing tests": (two_tests("pass"), 0, "2 passed, 0 failed, 0 skipped"),
+    "a failing test": (two_tests("assert 0"), 1, "1 passed, 1 failed, 0 skipped"),
+    "a listed skip": (two_tests('pytest.skip("known: no: disk")'), 0, "1 passed, 0 failed, 1 skipped"),
+    "an unlisted skip": (two_tests('pytest.skip("known")'), 1, "1 passed, 1 failed, 0 skipped"),
+    "a printed skip": (two_tests('print("SKIP known too: why")'), 1, "1 passed, 1 failed, 0 skipped"),
+    "a skip of a script": ("echo 'SKIP known: why'", 0, "0 passed, 0 failed, 1 skipped"),
     "a step that exits": ("exit 3", 1, "0 passed, 1 failed, 0 skipped"),
     "a step that is killed": ("kill -9 $BASHPID", 1, "0 passed, 1 failed, 0 skipped"),
 }
 
 
-def check(command, code, closing_line):
+@pytest.fixture(autouse=True)
+def outside_a_step(monkeypatch):
+    monkeypatch.delenv("JUNIT", raising=False)
+
+
+@pytest.mark.parametrize(("command", "code", "closing_line"), CASES.values(), ids=CASES)
+def test_the_summary(command, code, closing_line):
     with TemporaryDirectory() as directory:
         Path(directory, "skips.toml").write_text('[[skip]]\nreason = "why"\nnames = ["known"]\n')
         script = """
-            ROOT=$0 CARGO_TARGET_DIR=$1 PLACES=1
+            ROOT=$0 CARGO_TARGET_DIR=$1
             . "$ROOT/scripts/lib.sh" && . "$ROOT/scripts/steps.sh"
-            begin_steps trial; enqueue first eval "$2"; enqueue second true
+            begin_steps trial; step first eval "$2"; step second true
             end_steps && python3 -B "$ROOT/scripts/summary.py" --allowed-skips "$1/skips.toml" "$RESULTS"
         """
         result = run("bash", "-c", script, ROOT, directory, command)
     expect_equal("the result", (result.returncode, result.stdout.splitlines()[-1]), (code, closing_line))
 
 
-def check_continuation():
+def test_a_step_has_passed_only_on_its_own_tree():
     script = """
         set -o pipefail
         ROOT=$0 CARGO_TARGET_DIR=$PWD/target
@@ -69,7 +74,3 @@ def check_continuation():
         unset = [f"--unset={name}" for name in output("git", "rev-parse", "--local-env-vars").split()]
         passed = output("env", *unset, "bash", "-c", script, ROOT, cwd=Path(directory)).splitlines()
     expect_equal("the passed steps", passed, ["same: good", "edited:", "added:", "restored: good", "committed:"])
-
-
-tests = {name: partial(check, *case) for name, case in CASES.items()}
-sys.exit(run_tests({**tests, "a step has passed only on its own tree": check_continuation}, jobs=1))

@@ -2,7 +2,8 @@
 
 from pathlib import Path
 
-from .checks import Skipped
+import pytest
+
 from .process import run
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -12,5 +13,5 @@ def release_commit() -> str:
     """Returns the commit of the last release, and skips the test if this clone lacks it."""
     commit = (ROOT / "scripts/last-release.txt").read_text().strip()
     if run("git", "cat-file", "-e", f"{commit}^{{commit}}", cwd=ROOT).returncode:
-        raise Skipped(f"this clone lacks {commit:.8}, the commit of the last release; run `git fetch --unshallow`")
+        pytest.skip(f"the last release: this clone lacks its commit {commit:.8}; run `git fetch --unshallow`")
     return commit

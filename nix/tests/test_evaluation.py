@@ -1,5 +1,4 @@
-#!/usr/bin/env python3
-"""Evaluates the flake and the modules, without compiling. With `--write` (`make nodes`), updates the generated files.
+"""Evaluates the flake and the modules, without compiling. With BULKHEAD_REGENERATE=1, rewrites the generated files.
 
 Most tests need the library of nixpkgs, and some need all of it. Nix downloads it unless NIXPKGS_LIB names a copy.
 Without it, the files are parsed, the source and the committed units are checked, and the other tests are reported as
@@ -13,15 +12,15 @@ import platform
 import re
 import shutil
 import subprocess
-import sys
 import tempfile
 import tomllib
 import unittest
 
 import mistakes
 import options
+import pytest
 import scenarios
-import sources
+import source_files
 from evaluator import TARGET, Evaluator, NixError, Unavailable, system
 from host import ROOT
 from testkit import nodes as stored_nodes
@@ -35,32 +34,58 @@ EXPOSURE_MAX = {"bulkhead-gateway.service": 1.6, "bulkhead-probe.service": 1.6}
 # systemd counts these calls as writing to the clock, which the gateway cannot do without CAP_SYS_TIME.
 CLOCK_CALLS = "SystemCallFilter=adjtimex clock_adjtime"
 
-NIX = None
-MISSING = ""
-try:
-    NIX = Evaluator("evaluate")
-    NIX.create_nixpkgs(BINARIES)
-except Unavailable as reason:
-    MISSING = str(reason)
+# The tests share one store.
+pytestmark = pytest.mark.xdist_group("nix")
 
-with_nix = unittest.skipUnless(NIX, MISSING)
-with_lib = unittest.skipIf(MISSING, MISSING)
-ONLY_LIB = "NIXPKGS_LIB names only the library, and not a whole nixpkgs"
-with_whole = unittest.skipUnless(NIX and NIX.whole, MISSING or ONLY_LIB)
+
+@pytest.fixture(scope="module")
+def evaluator():
+    try:
+        nix = Evaluator("evaluate")
+    except Unavailable as reason:
+        pytest.skip(f"nix: {reason}")
+    yield nix
+    nix.run("store", "gc")
+
+
+@pytest.fixture(scope="module")
+def nixpkgs(evaluator):
+    try:
+        evaluator.create_nixpkgs(BINARIES)
+    except Unavailable as reason:
+        pytest.skip(f"evaluation of the flake: {reason}")
+
+
+@pytest.fixture(scope="class")
+def nix(request, evaluator):
+    request.cls.nix = evaluator
+
+
+@pytest.fixture(scope="class")
+def whole_nixpkgs(evaluator, nixpkgs):
+    if not evaluator.whole:
+        pytest.skip("evaluation of the flake: NIXPKGS_LIB names only the library, and not a whole nixpkgs")
+
+
+with_nix = pytest.mark.usefixtures("nix")
+with_lib = pytest.mark.usefixtures("nix", "nixpkgs")
+with_whole = pytest.mark.usefixtures("nix", "whole_nixpkgs")
 
 
 class Source(unittest.TestCase):
     def test_the_source_has_every_file_that_is_read(self):
-        read = sources.read_by_builds()
+        read = source_files.read_by_builds()
         self.assertLessEqual({"ebpf/programs/cpu.bpf.c", "ipc/src/text.rs"}, read["programs"])
         self.assertIn("docs/openapi.json", read["checks"])
         for purpose, files in read.items():
-            self.assertEqual(files - sources.listed(purpose), set(), f"add these to `{purpose}` in nix/source.toml")
+            self.assertEqual(
+                files - source_files.listed(purpose), set(), f"add these to `{purpose}` in nix/source.toml"
+            )
 
     def test_docker_gets_the_same_files(self):
-        admitted = [f"!{path}" for name in ("programs", "notices", "training") for path in sources.LISTS[name]]
+        admitted = [f"!{path}" for name in ("programs", "notices", "training") for path in source_files.LISTS[name]]
         lines = (ROOT / ".dockerignore").read_text().splitlines()[1:]
-        self.assertEqual(lines, ["*", *admitted, *sources.LISTS["excluded"]])
+        self.assertEqual(lines, ["*", *admitted, *source_files.LISTS["excluded"]])
 
     def test_a_scenario_has_the_lines_of_the_readme(self):
         (lines,) = re.findall(r"`(imports = .*?)`", (ROOT / "README.md").read_text())
@@ -68,7 +93,7 @@ class Source(unittest.TestCase):
 
     def test_no_scenario_counts_a_boot_towards_a_short_timeout(self):
         """An emulated boot can take four minutes. `wait_for_unit` and `succeed` allow for that."""
-        scripts = [ROOT / file.replace(".nix", ".py") for file in sources.tracked(":(glob)vm-tests/*.nix")]
+        scripts = [ROOT / file.replace(".nix", ".py") for file in source_files.tracked(":(glob)vm-tests/*.nix")]
         for script in scripts:
             first_calls = re.findall(r"\bstart(?:_all)?\(\).*?\.(succeed|wait_\w+)\(", script.read_text(), re.S)
             self.assertTrue(first_calls, script)
@@ -79,13 +104,13 @@ class Source(unittest.TestCase):
 @with_nix
 class Files(unittest.TestCase):
     def test_every_nix_file_parses(self):
-        files = sources.tracked("*.nix")
+        files = source_files.tracked("*.nix")
         self.assertIn("flake.nix", files)
         imports = " ".join(f"(import ./{file})" for file in files)
-        NIX.run("eval", "--impure", "--json", "--expr", f"map builtins.typeOf [ {imports} ]")
+        self.nix.run("eval", "--impure", "--json", "--expr", f"map builtins.typeOf [ {imports} ]")
 
     def test_the_lock_file_matches_the_flake_and_the_template(self):
-        NIX.run("flake", "metadata", "--offline", "--no-update-lock-file", "--json")
+        self.nix.run("flake", "metadata", "--offline", "--no-update-lock-file", "--json")
         (line,) = re.findall(r"inputs.nixpkgs.url.*", (ROOT / "flake.nix").read_text())
         for template in ("template", "template-edges"):
             self.assertIn(line, (ROOT / "nix" / template / "flake.nix").read_text())
@@ -95,9 +120,9 @@ class Files(unittest.TestCase):
         archive = shutil.make_archive(directory / "input", "gztar", ROOT / "nix", "template")
 
         def fetch(url, content):
-            locked = {"type": "tarball", "url": url, "narHash": NIX.run("hash", "path", content).strip()}
+            locked = {"type": "tarball", "url": url, "narHash": self.nix.run("hash", "path", content).strip()}
             (directory / "test.lock").write_text(json.dumps({"nodes": {"nixpkgs": {"locked": locked}}}))
-            return NIX.fetch_locked(directory / "test.lock")
+            return self.nix.fetch_locked(directory / "test.lock")
 
         self.assertIn("bulkhead.nix", os.listdir(fetch(f"file://{archive}", "nix/template")))
         self.assertRaisesRegex(NixError, "mismatch", fetch, f"file://{archive}", "nixos-modules")
@@ -159,7 +184,7 @@ class Whole(unittest.TestCase):
     maxDiff = None
 
     def setUp(self):
-        self.nixpkgs = WholeNixpkgs(NIX, NIX.whole)
+        self.nixpkgs = WholeNixpkgs(self.nix, self.nix.whole)
 
     def test_the_flake_passes_without_a_warning(self):
         self.nixpkgs.check_flake()
@@ -252,41 +277,43 @@ class Whole(unittest.TestCase):
 @with_lib
 class Flake(unittest.TestCase):
     def test_the_quick_gateway_has_the_profile_of_make_run(self):
-        self.assertEqual(NIX.value("bulkhead.packages.x86_64-linux.gateway-quick.cargoBuildType"), "quick")
+        self.assertEqual(self.nix.value("bulkhead.packages.x86_64-linux.gateway-quick.cargoBuildType"), "quick")
 
     def test_nix_builds_from_the_listed_files(self):
         for attribute, purpose in {"bulkhead-gateway": "programs", "tests": "checks"}.items():
-            source = pathlib.Path(NIX.run("eval", "--raw", *NIX.with_stub(), f".#checks.x86_64-linux.{attribute}.src"))
+            source = pathlib.Path(
+                self.nix.run("eval", "--raw", *self.nix.with_stub(), f".#checks.x86_64-linux.{attribute}.src")
+            )
             found = {str(path.relative_to(source)) for path in source.rglob("*") if path.is_file()}
-            self.assertEqual(found, sources.listed(purpose))
+            self.assertEqual(found, source_files.listed(purpose))
 
     def test_every_example_gives_valid_configurations(self):
-        NIX.run("build", "--no-link", *NIX.with_stub(), f".#checks.{platform.machine()}-linux.modules")
+        self.nix.run("build", "--no-link", *self.nix.with_stub(), f".#checks.{platform.machine()}-linux.modules")
 
     def test_the_template_gives_a_virtual_machine_and_extends_an_existing_configuration(self):
         directory = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
-        NIX.run("flake", "init", "-t", ROOT, cwd=directory)
+        self.nix.run("flake", "init", "-t", ROOT, cwd=directory)
         flake = directory / "flake.nix"
         flake.write_text(flake.read_text().replace('url = "bulkhead"', f'url = "git+file://{ROOT}"'))
         settings = directory / "bulkhead.nix"
         settings.write_text(settings.read_text().replace("# send.", "send."))
-        inputs = NIX.with_stub() + NIX.with_stub("bulkhead/nixpkgs")
+        inputs = self.nix.with_stub() + self.nix.with_stub("bulkhead/nixpkgs")
 
-        machine = pathlib.Path(NIX.run("build", "--no-link", "--print-out-paths", *inputs, cwd=directory).strip())
+        machine = pathlib.Path(self.nix.run("build", "--no-link", "--print-out-paths", *inputs, cwd=directory).strip())
         self.assertEqual(json.loads(machine.read_text())["firewall"]["allowedTCPPorts"], [4317, 4318, 12345])
 
         (directory / "configuration.nix").write_text("{ systemd.services.mine = { }; }")
         services = [".#nixosConfigurations.node.config.systemd.services", "--apply", "builtins.attrNames"]
-        found = json.loads(NIX.run("eval", "--json", *inputs, *services, cwd=directory))
+        found = json.loads(self.nix.run("eval", "--json", *inputs, *services, cwd=directory))
         self.assertEqual(found, ["bulkhead-gateway", "bulkhead-probe", "bulkhead-probe-containers", "mine"])
 
     def test_the_template_for_edges_gives_a_core_and_a_box_for_each_file(self):
         directory = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
-        NIX.run("flake", "init", "-t", f"{ROOT}#edges", cwd=directory)
+        self.nix.run("flake", "init", "-t", f"{ROOT}#edges", cwd=directory)
         flake = directory / "flake.nix"
         flake.write_text(flake.read_text().replace('url = "bulkhead"', f'url = "git+file://{ROOT}"'))
         shutil.copy(directory / "machines/box-1.nix", directory / "machines/shop.nix")
-        inputs = NIX.with_stub() + NIX.with_stub("bulkhead/nixpkgs")
+        inputs = self.nix.with_stub() + self.nix.with_stub("bulkhead/nixpkgs")
 
         def machines():
             describe = """builtins.mapAttrs (_: { config, ... }: with config.networking; {
@@ -295,8 +322,8 @@ class Flake(unittest.TestCase):
                 checks = map (check: check.drvPath) config.system.checks;
             })"""
             arguments = ["eval", "--json", *inputs, ".#nixosConfigurations", "--apply", describe]
-            found = json.loads(NIX.run(*arguments, cwd=directory))
-            NIX.build([check for machine in found.values() for check in machine["checks"]])
+            found = json.loads(self.nix.run(*arguments, cwd=directory))
+            self.nix.build([check for machine in found.values() for check in machine["checks"]])
             return {machine["hostName"]: machine["ports"] for machine in found.values()}
 
         boxes = {name: [[], []] for name in ("box-1", "box-2", "shop")}
@@ -313,7 +340,7 @@ class Packages(unittest.TestCase):
     def package(self, settings):
         old = '{ nixpkgs.overlays = [ (_: pkgs: { rustc = pkgs.rustc // { version = "1.0"; }; }) ]; }'
         module = f"{{ pkgs, ... }}: {{ imports = [ {old} {{ {settings} }} ]; }}"
-        return NIX.plain(NIX.option(module, "gateway.package.outPath")).removeprefix("/nix/store/")
+        return self.nix.plain(self.nix.option(module, "gateway.package.outPath")).removeprefix("/nix/store/")
 
     def test_the_default_is_the_package_of_the_flake(self):
         self.assertEqual(self.package(""), "bulkhead-gateway")
@@ -325,7 +352,7 @@ class Packages(unittest.TestCase):
 
     def test_a_small_machine_can_choose_the_lean_build(self):
         settings = "{ pkgs, ... }: { services.bulkhead.gateway.package = pkgs.bulkhead-gateway-lean; }"
-        profile = NIX.option(settings, "gateway.package.cargoBuildType")
+        profile = self.nix.option(settings, "gateway.package.cargoBuildType")
         self.assertRegex((ROOT / "Cargo.toml").read_text(), rf'\[profile.{profile}\][^[]*lto = "thin"')
 
     def test_an_overlay_of_the_user_changes_the_service(self):
@@ -341,8 +368,13 @@ class Packages(unittest.TestCase):
 
 @with_lib
 class Generated(unittest.TestCase):
+    def setUp(self):
+        if os.environ.get("BULKHEAD_REGENERATE") == "1":
+            stored_nodes.FILE.write_text(stored_nodes.text(scenarios.evaluated(self.nix)))
+            options.PAGE.write_text(options.page(self.nix))
+
     def test_the_generated_nodes_match_the_modules(self):
-        evaluated = scenarios.evaluated(NIX)
+        evaluated = scenarios.evaluated(self.nix)
         for scenario, nodes in evaluated.items():
             for name, node in nodes.items():
                 self.assertEqual(node["refused"], [], f"{scenario}, {name}")
@@ -350,26 +382,30 @@ class Generated(unittest.TestCase):
         self.assertEqual(stored_nodes.load(), evaluated)
 
     def test_the_option_reference_matches_the_modules(self):
-        self.assertEqual(options.PAGE.read_text(), options.page(NIX), f"{options.PAGE}: run `make nodes` to update it")
+        self.assertEqual(
+            options.PAGE.read_text(), options.page(self.nix), f"{options.PAGE}: run `make nodes` to update it"
+        )
 
 
 @with_lib
 class Modules(unittest.TestCase):
     def refused(self, settings, *words):
         try:
-            output = "\n".join(NIX.module(settings)["refused"])
+            output = "\n".join(self.nix.module(settings)["refused"])
         except NixError as e:
             output = str(e)
         for word in words:
             self.assertIn(word, output, settings)
 
     def unit(self, settings, name):
-        return NIX.module(settings)["units"][name].splitlines()
+        return self.nix.module(settings)["units"][name].splitlines()
 
     def test_a_set_of_log_files_is_a_list_or_has_options(self):
         logs = "services.bulkhead.probe.settings.logs"
         files = '{ a = [ "/a" ]; b = { paths = [ "/b" ]; start_at = "end"; }; }'
-        self.assertEqual(NIX.module(f"{{ services.bulkhead.enable = true; {logs}.files = {files}; }}")["refused"], [])
+        self.assertEqual(
+            self.nix.module(f"{{ services.bulkhead.enable = true; {logs}.files = {files}; }}")["refused"], []
+        )
         self.refused(f'{{ services.bulkhead.enable = true; {logs}.pods.start_at = "middle"; }}', "start_at", "end")
 
     def test_invalid_options_are_rejected_with_a_hint(self):
@@ -404,8 +440,8 @@ class Modules(unittest.TestCase):
             'probe.extraFlags = [ "--hx=9" ]': "--hx",
         }.items():
             settings = f"{{ services.bulkhead = {{ enable = true; {line}; %s }}; }}"
-            self.assertRaisesRegex(NixError, message, NIX.build_checks, settings % "")
-            NIX.build_checks(settings % f"{line.split('.')[0]}.checkConfig = false;")
+            self.assertRaisesRegex(NixError, message, self.nix.build_checks, settings % "")
+            self.nix.build_checks(settings % f"{line.split('.')[0]}.checkConfig = false;")
 
     def test_a_file_with_variables_is_checked_with_their_stand_ins(self):
         settings = """{
@@ -426,16 +462,16 @@ class Modules(unittest.TestCase):
             };
         }"""
         stand_in = 'checkEnvironment.LOKI = "http://a/loki/api/v1/push";'
-        NIX.build_checks(settings % ("url", stand_in))
-        self.assertRaisesRegex(NixError, "(?s)LOKI.*checkEnvironment", NIX.build_checks, settings % ("url", ""))
-        self.assertRaisesRegex(NixError, "did you mean `url`", NIX.build_checks, settings % ("ulr", stand_in))
+        self.nix.build_checks(settings % ("url", stand_in))
+        self.assertRaisesRegex(NixError, "(?s)LOKI.*checkEnvironment", self.nix.build_checks, settings % ("url", ""))
+        self.assertRaisesRegex(NixError, "did you mean `url`", self.nix.build_checks, settings % ("ulr", stand_in))
 
     def test_a_variable_in_the_settings_needs_a_stand_in_and_a_file_of_root(self):
         settings = r"""{ services.bulkhead.gateway = {
             enable = true; environmentFile = "%s"; settings.send.loki.a.url = "\${LOKI}"; checkEnvironment = { %s };
         }; }"""
-        NIX.build_checks(settings % ("/a.env", 'LOKI = "http://a/push";'))
-        self.assertRaisesRegex(NixError, "`LOKI` is not set", NIX.build_checks, settings % ("/a.env", ""))
+        self.nix.build_checks(settings % ("/a.env", 'LOKI = "http://a/push";'))
+        self.assertRaisesRegex(NixError, "`LOKI` is not set", self.nix.build_checks, settings % ("/a.env", ""))
         self.refused(settings % ("/var/lib/bulkhead/env", ""), "which the gateway can write")
 
     def test_flags_reach_the_programs_unchanged(self):
@@ -444,19 +480,19 @@ class Modules(unittest.TestCase):
             gateway.extraFlags = [ "--log-level" "debug" "--set=usage.currency=$ %n" ];
             probe = { extraFlags = [ "--hz=9" ]; settings.groups = [ "60" ]; };
         }; }"""
-        units = NIX.module(settings)["units"]
+        units = self.nix.module(settings)["units"]
         flags = ' "--log-level" "debug" "--set=usage.currency=$$ %%n"\n'
         self.assertEqual(units["bulkhead-gateway.service"].count(flags), 1)
         self.assertRegex(units["bulkhead-probe.service"], '(?s)ExecStart=.* "--hz=9"\n.*SupplementaryGroups=60\n')
-        NIX.build_checks(settings)
+        self.nix.build_checks(settings)
 
     def test_each_signal_has_its_own_default_retention(self):
         name = "gateway.settings.storage.retain"
-        found = NIX.option(f'{{ services.bulkhead.{name} = {{ logs = "24h"; profiles = null; }}; }}', name)
+        found = self.nix.option(f'{{ services.bulkhead.{name} = {{ logs = "24h"; profiles = null; }}; }}', name)
         self.assertEqual(found, {"logs": "24h", "traces": "6h", "profiles": None})
 
     def test_the_firewall_opens_only_non_loopback_ports(self):
-        output = NIX.module(
+        output = self.nix.module(
             """{ services.bulkhead.gateway = {
                 enable = true; openFirewall = true; openClusterFirewall = true;
                 settings.receive.otlp = { grpc = "0.0.0.0:4317"; auth = "none"; };
@@ -465,24 +501,24 @@ class Modules(unittest.TestCase):
             }; }"""
         )
         self.assertEqual(output["firewall"], {"allowedTCPPorts": [4317, 7946, 9201], "allowedUDPPorts": [7946, 7947]})
-        over_http = NIX.module(
+        over_http = self.nix.module(
             """{ services.bulkhead.gateway = {
                 enable = true; openClusterFirewall = true;
                 settings = { http.listen = "0.0.0.0:8080"; cluster = { transport = "http"; hand_over_port = 9000; }; };
             }; }"""
         )
         self.assertEqual(over_http["firewall"], {"allowedTCPPorts": [8080], "allowedUDPPorts": [9000]})
-        self.assertEqual(NIX.module("{ services.bulkhead.enable = true; }")["firewall"]["allowedTCPPorts"], [])
+        self.assertEqual(self.nix.module("{ services.bulkhead.enable = true; }")["firewall"]["allowedTCPPorts"], [])
 
     def test_the_firewall_opens_every_address_that_the_schema_has_below_receive(self):
         for receiver, is_named, key in sorted(receiver_addresses()):
             path = ".".join([receiver, *["a"] * is_named, key])
             settings = f'enable = true; openFirewall = true; settings.receive.{path} = "0.0.0.0:7777";'
-            ports = NIX.module("{ services.bulkhead.gateway = { %s }; }" % settings)["firewall"]
+            ports = self.nix.module(f"{{ services.bulkhead.gateway = {{ {settings} }}; }}")["firewall"]
             self.assertIn(7777, ports["allowedTCPPorts"] + ports["allowedUDPPorts"], path)
 
     def test_the_state_of_the_clock_can_be_read_by_default(self):
-        output = NIX.module("{ services.bulkhead.gateway.enable = true; }")
+        output = self.nix.module("{ services.bulkhead.gateway.enable = true; }")
         unit = output["units"]["bulkhead-gateway.service"].splitlines()
         self.assertLessEqual({CLOCK_CALLS, "ProtectClock=false"}, set(unit))
 
@@ -493,7 +529,7 @@ class Modules(unittest.TestCase):
             syslog.local = { udp = "off"; tcp = "127.0.0.1:1514"; };
         }; }; }"""
         for port in (514, 1023, 1024):
-            output = NIX.module(settings.replace("PORT", str(port)))
+            output = self.nix.module(settings.replace("PORT", str(port)))
             self.assertEqual(output["firewall"], {"allowedTCPPorts": [1601, 3500], "allowedUDPPorts": [port]})
             unit = output["units"]["bulkhead-gateway.service"].splitlines()
             for line in ("AmbientCapabilities=CAP_NET_BIND_SERVICE", "PrivateUsers=false"):
@@ -510,12 +546,12 @@ class Modules(unittest.TestCase):
         for key in ("journal", "jornal"):
             settings = f"{{ services.bulkhead = {{ enable = true; gateway.settings.logs.{key} = null; }}; }}"
             checks = f"{system(settings)}.config.system.checks"
-            check = NIX.value(f'(lib.findFirst (it: lib.hasInfix "gateway" it.name) null {checks}).drvPath')
-            NIX.build([check])
-            log = NIX.run("log", check)
+            check = self.nix.value(f'(lib.findFirst (it: lib.hasInfix "gateway" it.name) null {checks}).drvPath')
+            self.nix.build([check])
+            log = self.nix.run("log", check)
             found = re.findall(r"^(?:error|warning)\b.*", log, re.M)
             self.assertEqual(["`logs.jornal`" in line for line in found], [True] if key == "jornal" else [], log)
-            self.assertNotIn("null", NIX.option(settings, "gateway.configFile.content"))
+            self.assertNotIn("null", self.nix.option(settings, "gateway.configFile.content"))
 
     def test_a_core_gets_a_tcp_port_only_if_it_is_set_and_a_capability_only_below_1024(self):
         settings = """{ services.bulkhead.gateway = {
@@ -528,7 +564,7 @@ class Modules(unittest.TestCase):
             ('{ join = { }; listen_tcp = "[::]:443"; }', [4319], [443]),
             ('{ join = { }; listen = "0.0.0.0:443"; }', [443], []),
         ):
-            output = NIX.module(settings % edge)
+            output = self.nix.module(settings % edge)
             self.assertEqual(output["firewall"], {"allowedTCPPorts": tcp, "allowedUDPPorts": udp}, edge)
             unit = output["units"]["bulkhead-gateway.service"].splitlines()
             self.assertEqual("AmbientCapabilities=CAP_NET_BIND_SERVICE" in unit, 443 in udp + tcp, edge)
@@ -548,8 +584,8 @@ class Modules(unittest.TestCase):
                 };
             };
         }"""
-        self.assertEqual(NIX.module(settings)["refused"], [])
-        NIX.build_checks(settings)
+        self.assertEqual(self.nix.module(settings)["refused"], [])
+        self.nix.build_checks(settings)
 
     def test_settings_beside_a_configuration_file_are_refused_unless_the_unit_needs_them(self):
         settings = '{ services.bulkhead = { enable = true; gateway = { configFile = "/etc/own.yaml"; %s }; }; }'
@@ -561,7 +597,7 @@ class Modules(unittest.TestCase):
             "settings.scrape.containers = { };",
             'settings.node.name = lib.mkIf false "a";',
         ):
-            self.assertEqual(NIX.module(settings % accepted)["refused"], [], accepted)
+            self.assertEqual(self.nix.module(settings % accepted)["refused"], [], accepted)
         self.refused(settings % listener, "receive.otlp.grpc", "would be ignored")
         self.refused(settings % 'settings.send.loki.a.url = lib.mkForce "http://a";', "send.loki.a.url")
         self.refused(settings % f'openFirewall = true; settings.http.auth.bearer_file = "/a"; {listener}', "http.auth")
@@ -583,7 +619,7 @@ class Modules(unittest.TestCase):
         mounts = "\n".join(self.unit(settings, "bulkhead-probe-containers.service"))
         self.assertIn(re.search(r"-c \S+", "\n".join(probe))[0], mounts)
         self.assertNotRegex(mounts, "Private|Protect")
-        self.assertIn("docker", NIX.option(settings, "gateway.settings.logs"))
+        self.assertIn("docker", self.nix.option(settings, "gateway.settings.logs"))
 
     def test_secrets_are_loaded_as_systemd_credentials(self):
         unit = self.unit(
@@ -593,7 +629,7 @@ class Modules(unittest.TestCase):
         self.assertIn("LoadCredential=loki:/run/secrets/loki", unit)
 
     def test_a_probe_without_sampling_has_no_capabilities(self):
-        output = NIX.module("{ services.bulkhead.probe = { enable = true; settings.cpu.enabled = false; }; }")
+        output = self.nix.module("{ services.bulkhead.probe = { enable = true; settings.cpu.enabled = false; }; }")
         self.assertIn("CapabilityBoundingSet=\n", output["units"]["bulkhead-probe.service"])
         self.assertEqual(output["sysctl"], {})
 
@@ -603,37 +639,13 @@ class Mistakes(unittest.TestCase):
     def test_valid_options_get_no_message(self):
         for template, valid, _ in mistakes.OPTIONS:
             line = template.replace("@", valid)
-            self.assertEqual(mistakes.messages(NIX, BINARIES, line), "", line)
+            self.assertEqual(mistakes.messages(self.nix, BINARIES, line), "", line)
 
     def test_each_mistake_is_named(self):
         missed = []
         for template, _, rows in mistakes.OPTIONS:
             for mistake, _, named in (row.rpartition(" => ") for row in rows):
                 line = template.replace("@", mistake)
-                if named not in (found := mistakes.messages(NIX, BINARIES, line)):
+                if named not in (found := mistakes.messages(self.nix, BINARIES, line)):
                     missed.append(f"{line}: {found or 'accepted in silence'}")
         self.assertFalse(missed, "\n".join(missed))
-
-
-def write():
-    stored_nodes.FILE.write_text(stored_nodes.text(scenarios.evaluated(NIX)))
-    options.PAGE.write_text(options.page(NIX))
-
-
-if __name__ == "__main__":
-    if sys.argv[1:] == ["--write"]:
-        if MISSING:
-            raise SystemExit(f"error: {MISSING}")
-        sys.exit(write())
-    result = unittest.TextTestRunner(stream=sys.stdout, verbosity=2).run(
-        unittest.defaultTestLoader.loadTestsFromModule(sys.modules["__main__"])
-    )
-    if NIX:
-        NIX.run("store", "gc")
-    for reason in sorted({reason for _, reason in result.skipped}):
-        name = "evaluation of the flake" if NIX and reason in (MISSING, ONLY_LIB) else "nix"
-        print(f"SKIP {name}: {reason}")
-    failed = len(result.failures) + len(result.errors)
-    passed = result.testsRun - failed - len(result.skipped)
-    print(f"test result: {'FAILED' if failed else 'ok'}. {passed} passed; {failed} failed")
-    sys.exit(1 if failed else 0)

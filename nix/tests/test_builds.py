@@ -1,23 +1,20 @@
-#!/usr/bin/env python3
-"""Lets Nix build the flake in its sandbox, with this machine's compiler. Usage: build.py SDK_PYTHON [NAME...]
+"""Lets Nix build the flake in its sandbox, with this machine's compiler. `make nix` runs it.
 
-A NAME is a check of the flake, or `run` or `run-quick`, which send records to `nix run .#gateway` and to
-`nix run .#gateway-quick`. By default these are all that need no virtual machine.
+It builds the checks that need no virtual machine, and sends records to the programs of `nix run`.
 """
 
 import json
+import os
 import platform
 import subprocess
-import sys
 import tempfile
-import time
-from collections.abc import Sequence
-from functools import partial
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+import pytest
 from evaluator import Evaluator, Unavailable
 from host import ROOT
-from testkit.checks import Test, expect, run_tests, wait_equal
+from testkit.checks import expect, wait_equal
 from testkit.net import Json
 from testkit.process import output, run
 from testkit.programs import Gateway, Sink
@@ -26,6 +23,8 @@ CHECKS = f".#checks.{platform.machine()}-linux"
 PACKAGES = f".#packages.{platform.machine()}-linux"
 SENDER = ROOT / "unprivileged-gateway/tests/senders/python/send.py"
 RECORDS = 40
+
+pytestmark = pytest.mark.alone
 
 
 class GatewayOfFlake(Gateway):
@@ -46,13 +45,34 @@ def build(nix: Evaluator, name: str, outputs: str = CHECKS) -> Path:
     return link
 
 
-def passes(nix: Evaluator, check: str) -> str:
-    started = time.monotonic()
-    build(nix, check)
-    return f"{time.monotonic() - started:.0f} s"
+@pytest.fixture(scope="module")
+def python() -> str:
+    return os.environ.get("BULKHEAD_SDK_PYTHON") or pytest.skip("BULKHEAD_SDK_PYTHON is not set; `make nix` sets it")
 
 
-def delivers_what_an_sdk_sends(nix: Evaluator, python: str) -> None:
+@pytest.fixture(scope="module")
+def nix(python: str) -> Iterator[Evaluator]:
+    if run("unshare", "--map-root-user", "--mount", "--pid", "--fork", "--mount-proc", "true").returncode:
+        pytest.skip("building the flake: this process may not create the namespaces of Nix's sandbox")
+    try:
+        evaluator = Evaluator("build")
+        evaluator.create_nixpkgs(binaries=None)
+    except Unavailable as reason:
+        pytest.skip(f"building the flake: {reason}")
+    yield evaluator
+    evaluator.run("store", "gc")
+
+
+def test_checks(nix: Evaluator, subtests: pytest.Subtests) -> None:
+    """BULKHEAD_CHECKS selects checks by their names."""
+    known = json.loads(nix.run("eval", *nix.with_stub(), "--json", CHECKS, "--apply", "builtins.attrNames"))
+    for name in os.environ.get("BULKHEAD_CHECKS", "").split() or [name for name in known if not name.startswith("vm-")]:
+        with subtests.test(name):
+            expect(name in known, f"there is no check named {name}; use {', '.join(known)}")
+            build(nix, name)
+
+
+def test_run(nix: Evaluator, python: str) -> None:
     build(nix, "bulkhead-gateway")
     loadgen = build(nix, "bulkhead-loadgen") / "bin/loadgen"
 
@@ -72,7 +92,7 @@ def delivers_what_an_sdk_sends(nix: Evaluator, python: str) -> None:
             wait_equal("all records", received, {"loki": len(sent["logs"]), "otlp/grpc": len(sent["spans"])})
 
 
-def quick_build_shows_what_an_sdk_sends(nix: Evaluator, python: str) -> None:
+def test_run_quick(nix: Evaluator, python: str) -> None:
     build(nix, "gateway-quick", PACKAGES)
 
     with (
@@ -86,28 +106,3 @@ def quick_build_shows_what_an_sdk_sends(nix: Evaluator, python: str) -> None:
             return len(gateway.get("/api/v1/logs", {"limit": 1000, "service": "python-http"}).json()["lines"])
 
         wait_equal("the lines in the local view", shown, len(sent["logs"]))
-
-
-def main(python: str, *selected: str) -> int:
-    try:
-        if run("unshare", "--map-root-user", "--mount", "--pid", "--fork", "--mount-proc", "true").returncode:
-            raise Unavailable("this process may not create the namespaces of Nix's sandbox")
-        nix = Evaluator("build")
-        nix.create_nixpkgs(binaries=None)
-    except Unavailable as reason:
-        print(f"SKIP building the flake: {reason}")
-        return 0
-
-    checks = json.loads(nix.run("eval", *nix.with_stub(), "--json", CHECKS, "--apply", "builtins.attrNames"))
-    tests: dict[str, Test] = {name: partial(passes, nix, name) for name in checks if not name.startswith("vm-")}
-    tests["run"] = partial(delivers_what_an_sdk_sends, nix, python)
-    tests["run-quick"] = partial(quick_build_shows_what_an_sdk_sends, nix, python)
-    if unknown := set(selected) - set(tests):
-        raise SystemExit(f"error: there is no check named {', '.join(sorted(unknown))}; use {', '.join(tests)}")
-
-    code = run_tests({name: tests[name] for name in selected or tests}, jobs=1)
-    nix.run("store", "gc")
-    return code
-
-
-sys.exit(main(*sys.argv[1:]))
