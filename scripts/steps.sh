@@ -22,8 +22,9 @@ step() {
     [ "${PIPESTATUS[0]}" -eq 0 ] && rm "$file.failed"
 }
 
-# Prints the report. Fails if a step has failed.
+# Prints the report, and fails if a step has failed. Within a step of another run, it leaves both to that one.
 end_steps() {
+    [ -z "${JUNIT:-}" ] || return 0
     say "$SECONDS s in total; the output of each step is in $RESULTS"
     python3 -B "$ROOT/scripts/summary.py" "$RESULTS"
 }

@@ -25,6 +25,8 @@ CASES = {
     "an unlisted skip": (two_tests('pytest.skip("known")'), 1, "1 passed, 1 failed, 0 skipped"),
     "a printed skip": (two_tests('print("SKIP known too: why")'), 1, "1 passed, 1 failed, 0 skipped"),
     "a skip of a script": ("echo 'SKIP known: why'", 0, "0 passed, 0 failed, 1 skipped"),
+    "a run within a step": ("begin_steps inner; step a true; end_steps", 0, "0 passed, 0 failed, 0 skipped"),
+    "a failure within a step": ("begin_steps inner; step a false; end_steps", 1, "0 passed, 1 failed, 0 skipped"),
     "a step that exits": ("exit 3", 1, "0 passed, 1 failed, 0 skipped"),
     "a step that is killed": ("kill -9 $BASHPID", 1, "0 passed, 1 failed, 0 skipped"),
 }

@@ -117,8 +117,7 @@ pub struct Opened {
     /// The state that is needed to split bytes from the middle of the file into lines.
     #[serde(default, skip_serializing_if = "Text::is_plain")]
     pub text: Text,
-    /// The container, if the file is below a `--containers` directory. `root` is then the set `docker`, so that an
-    /// older gateway stores the file as a plain one.
+    /// The container, if the file is below a `--containers` directory. `root` is then the set `docker`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub container: Option<Container>,
 }

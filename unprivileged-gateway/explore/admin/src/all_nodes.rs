@@ -149,7 +149,7 @@ pub(super) async fn refresh(app: &App) {
     *app.other_nodes.latest.lock() = Some((Instant::now(), Arc::new(Answers { status, problems, heard })));
 }
 
-/// The problems of [`list_of_one`] are made anew each time, and begin when they were first seen.
+/// The problems about failing nodes are made anew each time, and begin when they were first seen.
 fn keep_starts(list: &mut ProblemList, previous: &ProblemList) {
     for problem in list.problems.iter_mut().filter(|problem| problem.kind == Kind::NodeFailing.name()) {
         if let Some(known) = previous.problems.iter().find(|it| it.kind == problem.kind && it.cause == problem.cause) {

@@ -13,7 +13,6 @@ export interface Headline {
   badge: string;
 }
 
-/** During an upgrade, the status may come from a replica that has no list. */
 export const problemsOf = (status: StatusResponse): Problem[] => status.problems.problems;
 
 /** Red is reserved for records that are lost or refused, or soon will be. */

@@ -1,4 +1,6 @@
-//! Reads the durations and sizes of other programs. It accepts more spellings than any one of them does.
+//! Reads the durations and sizes of other programs.
+//!
+//! Limitations: it accepts some spellings that those programs reject, and a fraction only in a duration's last unit.
 
 use bytesize::ByteSize;
 use jiff::fmt::friendly::SpanParser;

@@ -2,6 +2,8 @@
 //!
 //! The watchdog is fed at half its interval, and only after the store has responded. A deadlock therefore causes a
 //! restart, but a full disk or an unreachable backend does not.
+//!
+//! Limitation: `NOTIFY_SOCKET` must be a path, and not an abstract name.
 
 use sd_notify::NotifyState;
 use std::sync::Arc;

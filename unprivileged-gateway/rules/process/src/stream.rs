@@ -190,7 +190,6 @@ impl RecordStream {
         output.ready = Boundary { position: end, stored_len: 0, records: 0 };
         output.taken = end;
         output.records -= records;
-        // The flag stays set for the records after the boundary, if there are any.
         let (earlier_mark, earlier_len) = &mut output.earlier_mark;
         let mark = if *earlier_len > 0 { earlier_mark.clone() } else { output.mark.clone() };
         *earlier_len = earlier_len.saturating_sub(stored_len);

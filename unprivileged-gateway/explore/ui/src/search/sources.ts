@@ -7,7 +7,7 @@ import type { CoveredRange, NodeAnswer, Searched } from '../api/types';
 import type { PageContext } from '../app';
 
 /** A range without records, for requests that only ask what is held. `held` sets them apart in a saved view. */
-const NOTHING = { from_ms: 1, to_ms: 1, limit: 1, held: 1 };
+const NOTHING = { from_ms: 1, to_ms: 1, held: 1 };
 const NODES_VALID_MS = 30_000;
 /** The local view begins with its oldest record, which is a little later than the start of the time that it covers. */
 const SLACK_MS = 30_000;

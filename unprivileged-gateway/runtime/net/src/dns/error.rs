@@ -23,7 +23,7 @@ pub enum ResolveError {
 pub enum SrvError {
     #[error("cannot use /etc/resolv.conf: {why}")]
     ResolvConf { why: String },
-    #[error("{why}; check the name and the name servers")]
+    #[error("{why}")]
     Failed { why: String },
     #[error("DNS has no SRV record for it; check the name")]
     NoRecord,

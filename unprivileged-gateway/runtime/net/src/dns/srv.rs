@@ -3,7 +3,7 @@
 //! `/etc/resolv.conf` is read for each lookup, and nothing is cached.
 
 use super::error::{ResolveError, SrvError};
-use hickory_resolver::config::{ResolveHosts, ResolverConfig, ResolverOpts, ServerOrderingStrategy};
+use hickory_resolver::config::{ResolveHosts, ResolverConfig, ResolverOpts};
 use hickory_resolver::net::NetError;
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::proto::rr::{RData, Record};
@@ -22,21 +22,26 @@ pub(super) async fn search(
     servers: ResolverConfig,
     mut options: ResolverOpts,
 ) -> Result<Vec<(String, u16)>, SrvError> {
-    // The C library asks one server at a time, in the order of the file. A later one may not know internal names.
-    options.server_ordering_strategy = ServerOrderingStrategy::UserProvidedOrder;
-    options.num_concurrent_reqs = 1;
     options.use_hosts_file = ResolveHosts::Never;
+    let (domain, search, servers) = servers.into_parts();
 
-    let builder = Resolver::builder_with_config(servers, TokioRuntimeProvider::default()).with_options(options);
-    let found = builder.build().map_err(failure)?.srv_lookup(name).await.map_err(failure)?;
-    Ok(found.answers().iter().filter_map(host_and_port).collect())
+    // As in the C library, the servers are asked in order, because a later one may not know internal names. A resolver
+    // with several servers would spend its whole timeout on a first one that is silent.
+    let mut why = String::new();
+    for server in servers.iter().cycle().take(servers.len() * options.attempts.max(1)) {
+        let config = ResolverConfig::from_parts(domain.clone(), search.clone(), vec![server.clone()]);
+        let builder = Resolver::builder_with_config(config, TokioRuntimeProvider::default());
+        let lookup = async { builder.with_options(options.clone()).build()?.srv_lookup(name).await };
+        match tokio::time::timeout(options.timeout, lookup).await.unwrap_or(Err(NetError::Timeout)) {
+            Ok(found) => return Ok(found.answers().iter().filter_map(host_and_port).collect()),
+            Err(error) if error.is_no_records_found() => return Err(SrvError::NoRecord),
+            Err(error) => why = format!("the query of the name server {} failed: {error}", server.ip),
+        }
+    }
+    Err(SrvError::Failed { why })
 }
 
 fn host_and_port(record: &Record) -> Option<(String, u16)> {
     let RData::SRV(srv) = &record.data else { return None };
     Some((srv.target.to_ascii().trim_end_matches('.').to_owned(), srv.port))
-}
-
-fn failure(error: NetError) -> SrvError {
-    if error.is_no_records_found() { SrvError::NoRecord } else { SrvError::Failed { why: error.to_string() } }
 }

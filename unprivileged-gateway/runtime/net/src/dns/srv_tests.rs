@@ -6,6 +6,7 @@ use hickory_resolver::proto::op::{Message, ResponseCode};
 use hickory_resolver::proto::rr::rdata::SRV;
 use hickory_resolver::proto::rr::{RData, Record};
 use std::net::SocketAddr;
+use std::time::Duration;
 use tokio::net::UdpSocket;
 
 async fn search(
@@ -22,6 +23,7 @@ async fn search(
     }
     let mut options = ResolverOpts::default();
     options.ndots = ndots;
+    options.timeout = Duration::from_secs(2);
     super::srv::search(name, config, options).await
 }
 
@@ -67,5 +69,12 @@ async fn srv_names_follow_the_order_of_servers_and_of_the_search_list() {
 async fn a_silent_server_is_not_taken_for_a_missing_record() {
     let silent = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let found = search("_m._tcp.db.", &[silent.local_addr().unwrap()], &[], 1).await;
-    assert!(matches!(found, Err(SrvError::Failed { .. })), "{found:?}");
+    assert!(matches!(&found, Err(SrvError::Failed { why }) if why.contains("127.0.0.1")), "{found:?}");
+}
+
+#[tokio::test]
+async fn the_server_after_a_silent_one_is_asked() {
+    let silent = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let servers = [silent.local_addr().unwrap(), name_server(1, &["db."], ResponseCode::NXDomain).await];
+    assert_eq!(search("db", &servers, &["a", "b"], 5).await, Ok(vec![("db".to_owned(), 1)]));
 }

@@ -260,7 +260,7 @@ async fn an_http_or_https_proxy_gets_decoded_credentials_and_is_named_in_errors(
         };
         assert_eq!(post("p%40ss").await, "\u{1}", "{scheme} through {proxy_scheme}");
         let head = heads.lock().unwrap().clone();
-        assert!(head.starts_with(start) && head.contains("x-team: blue") == start.starts_with("CONNECT"), "{head}");
+        assert!(head.starts_with(start) && head.contains("X-Team: blue") == start.starts_with("CONNECT"), "{head}");
         let file = tempfile::NamedTempFile::new().unwrap();
         let url = format!("{proxy_scheme}://u@proxy.example:{port}");
         let mut settings = through(url, Some(&own));
@@ -270,7 +270,7 @@ async fn an_http_or_https_proxy_gets_decoded_credentials_and_is_named_in_errors(
         let text = post("hunter2").await;
         assert!(text.starts_with(&format!("through the proxy {proxy_scheme}://proxy.example:{port}: ")), "{text}");
         assert!(
-            text.contains("authorization required") == start.starts_with("CONNECT") && !text.contains("hunter2"),
+            text.contains(if start.starts_with("CONNECT") { "407" } else { "(secret)" }) && !text.contains("hunter2"),
             "{text}"
         );
     }

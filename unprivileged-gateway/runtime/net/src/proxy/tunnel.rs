@@ -2,67 +2,81 @@
 
 use super::Proxy;
 use crate::byte_stream::ByteStream;
+use crate::http_text::USER_AGENT;
 use crate::server_origin::ServerOrigin;
-use http::header::PROXY_AUTHORIZATION;
-use http::{HeaderMap, HeaderName, HeaderValue, Uri};
-use hyper_util::client::legacy::connect::proxy::{SocksV5, Tunnel};
+use bytes::Bytes;
+use http::uri::Authority;
+use http::{Request, StatusCode, Uri, header};
+use http_body_util::Empty;
+use hyper::client::conn::http1;
+use hyper_util::client::legacy::connect::proxy::SocksV5;
 use hyper_util::rt::TokioIo;
 use std::io::{Error, ErrorKind, Result};
-use tower::{Service, ServiceExt};
+use tower::ServiceExt;
 
 type Stream = Box<dyn ByteStream>;
 
-const ADVICE: &str =
-    "check the proxy's user and password, and that it allows and can reach this host and port, or use `no_proxy`";
+/// The maximum size of a response to CONNECT.
+const HEAD_BYTES_MAX: usize = 8 << 10;
 
 impl Proxy {
     /// Turns a connection to this proxy into one to `origin`.
     pub(crate) async fn tunnel(&self, stream: Stream, origin: &ServerOrigin) -> Result<Stream> {
         // An address may come from a label, which may hold a line break.
-        let server = Uri::builder().scheme("http").authority(&*origin.address).path_and_query("/").build();
-        let server = server.map_err(|_| Error::other("the address is not HOST:PORT"))?;
-
-        let opened = if self.speaks_http() {
-            self.http(connected(stream))?.oneshot(server).await.map_err(refused)
-        } else {
-            self.socks(connected(stream))?.oneshot(server).await.map_err(refused)
-        };
-        opened.map(TokioIo::into_inner)
+        let server = origin.address.parse().map_err(|_| Error::other("the address is not HOST:PORT"))?;
+        if self.speaks_http() { self.connect(stream, server).await } else { self.socks(stream, server).await }
     }
 
-    fn http<C>(&self, connector: C) -> Result<Tunnel<C>> {
-        let mut headers = HeaderMap::new();
+    /// The `Tunnel` of `hyper-util` does not tell the status of a refusal, which the manual explains.
+    async fn connect(&self, stream: Stream, server: Authority) -> Result<Stream> {
+        let mut request = Request::connect(server.as_str()).header(header::HOST, server.as_str());
         for (name, value) in &self.settings.connect_headers {
-            let header = HeaderName::try_from(name).ok().zip(HeaderValue::from_bytes(value.expose().as_bytes()).ok());
-            let (name, value) = header.ok_or_else(|| Error::other(format!("the header {name:?} is not valid")))?;
-            headers.append(name, value);
+            request = request.header(name, value.expose());
         }
-        self.authorize(&mut headers).map_err(Error::other)?;
+        let mut request = request.body(Empty::<Bytes>::new()).map_err(Error::other)?;
+        request.headers_mut().entry(header::USER_AGENT).or_insert(header::HeaderValue::from_static(USER_AGENT));
+        self.authorize(request.headers_mut()).map_err(Error::other)?;
 
-        let tunnel = Tunnel::new(Uri::default(), connector);
-        // Some proxies recognise a header's name only in its canonical case, which only `with_auth` writes.
-        Ok(match headers.get(PROXY_AUTHORIZATION) {
-            Some(credentials) if headers.len() == 1 => tunnel.with_auth(credentials.clone()),
-            _ => tunnel.with_headers(headers),
-        })
-    }
+        let failed = |error| Error::other(format!("{error}; check that this is the port of an HTTP proxy"));
+        // Some proxies recognise header names only in their canonical case.
+        let mut options = http1::Builder::new();
+        options.title_case_headers(true).max_buf_size(HEAD_BYTES_MAX);
+        let (mut sender, connection) = options.handshake(TokioIo::new(stream)).await.map_err(failed)?;
 
-    fn socks<C>(&self, connector: C) -> Result<SocksV5<C>> {
-        let socks = SocksV5::new(Uri::default(), connector);
-        let Some(credentials) = self.credentials().map_err(Error::other)? else { return Ok(socks) };
-        let [Ok(user), Ok(password)] = credentials.map(String::from_utf8) else {
-            return Err(Error::other("the user and the password of a SOCKS5 proxy must be UTF-8"));
+        let upgraded = async {
+            let response = sender.send_request(request).await.map_err(failed)?;
+            if !response.status().is_success() {
+                return Err(refusal(response.status()));
+            }
+            hyper::upgrade::on(response).await.map_err(failed)
         };
-        Ok(socks.with_auth(user, password))
+        let (tunnel, ()) = tokio::try_join!(upgraded, async { connection.with_upgrades().await.map_err(failed) })?;
+        Ok(Box::new(TokioIo::new(tunnel)))
+    }
+
+    async fn socks(&self, stream: Stream, server: Authority) -> Result<Stream> {
+        // The connection is open already, so the connector needs no address.
+        let mut stream = Some(TokioIo::new(stream));
+        let connector = tower::service_fn(move |_| std::future::ready(stream.take().ok_or(ErrorKind::NotConnected)));
+        let mut socks = SocksV5::new(Uri::default(), connector);
+        if let Some(credentials) = self.credentials().map_err(Error::other)? {
+            let [Ok(user), Ok(password)] = credentials.map(String::from_utf8) else {
+                return Err(Error::other("the user and the password of a SOCKS5 proxy must be UTF-8"));
+            };
+            socks = socks.with_auth(user, password);
+        }
+
+        let server =
+            Uri::builder().scheme("http").authority(server).path_and_query("/").build().map_err(Error::other)?;
+        socks.oneshot(server).await.map(TokioIo::into_inner).map_err(Error::other)
     }
 }
 
-/// Returns a connector that ignores its address, and hands out a connection that is open already.
-fn connected(stream: Stream) -> impl Service<Uri, Response = TokioIo<Stream>, Error = Error, Future: Send + 'static> {
-    let mut stream = Some(TokioIo::new(stream));
-    tower::service_fn(move |_| std::future::ready(stream.take().ok_or(ErrorKind::NotConnected.into())))
-}
-
-fn refused(error: impl std::error::Error) -> Error {
-    Error::other(format!("{error}; {ADVICE}"))
+fn refusal(status: StatusCode) -> Error {
+    let advice = match status.as_u16() {
+        407 => "check the proxy's user and password",
+        500.. => "check that the proxy can reach this host",
+        _ => "allow this host and port at the proxy, or add the host to `no_proxy`",
+    };
+    Error::other(format!("{status}; {advice}"))
 }

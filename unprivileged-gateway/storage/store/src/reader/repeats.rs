@@ -189,7 +189,7 @@ impl RepeatRules {
             return new;
         }
 
-        // Older gateways read only `earlier` from the saved progress, so the first change goes there.
+        // The saved progress has the first change in `earlier`, and the others in `between`.
         let earlier = past.first().and_then(|(upto, rules)| Some((*upto, rules.clone()?)));
         if earlier.is_some() {
             past.remove(0);

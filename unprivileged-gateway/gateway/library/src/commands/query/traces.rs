@@ -135,8 +135,13 @@ pub(super) fn show(
     tree(trace, out)?;
     if let Some((id, ended_ms)) = id.zip(ended_ms) {
         let path = format!("sampling/trace?trace_id={id}&ended_ms={ended_ms}");
-        for decision in client.get::<TraceDecisions>(&path, TIMEOUT)?.destinations {
-            writeln!(out, "\n{}", printable(&sampling(&decision), 500))?;
+        // The trace has been printed, so the command succeeds without the decisions too.
+        let lines = match client.get::<TraceDecisions>(&path, TIMEOUT) {
+            Ok(decisions) => decisions.destinations.iter().map(sampling).collect(),
+            Err(error) => vec![format!("The decisions of tail sampling are unknown: {error}")],
+        };
+        for line in lines {
+            writeln!(out, "\n{}", printable(&line, 500))?;
         }
     }
     Ok(())

@@ -140,7 +140,9 @@ pub(crate) fn hex<'a>(bytes: &[u8], arena: &'a Arena) -> Result<Value<'a>, Fault
 }
 
 pub(crate) fn unhex<'a>(text: &[u8], arena: &'a Arena) -> Result<&'a [u8], Fault> {
-    arena.copy(&model::hex::decode(text).map_err(|_| Fault::Invalid("the ID is not hexadecimal"))?)
+    // `decode` would skip a prefix `0x`, and return a shorter ID.
+    let id = model::hex::decode(text).ok().filter(|id| 2 * id.len() == text.len());
+    arena.copy(&id.ok_or(Fault::Invalid("the ID is not hexadecimal"))?)
 }
 
 fn hex_of_value<'a>(call: &Arguments<'_, 'a>) -> Result<Value<'a>, Fault> {
