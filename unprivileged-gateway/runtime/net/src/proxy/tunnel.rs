@@ -5,6 +5,7 @@ use crate::byte_stream::ByteStream;
 use crate::http_text::USER_AGENT;
 use crate::server_origin::ServerOrigin;
 use bytes::Bytes;
+use futures_util::FutureExt;
 use http::uri::Authority;
 use http::{Request, StatusCode, Uri, header};
 use http_body_util::Empty;
@@ -68,7 +69,8 @@ impl Proxy {
 
         let server =
             Uri::builder().scheme("http").authority(server).path_and_query("/").build().map_err(Error::other)?;
-        socks.oneshot(server).await.map(TokioIo::into_inner).map_err(Error::other)
+        // Without the box, the compiler cannot prove that the future is `Send`.
+        socks.oneshot(server).boxed().await.map(TokioIo::into_inner).map_err(Error::other)
     }
 }
 
