@@ -5,12 +5,14 @@
 #     docker build --target loadgen -t bulkhead-loadgen .
 # `.dockerignore` admits only the files that the build reads. The final stages have no shell, so they cannot use RUN.
 FROM rust:1.100-trixie AS sources
-RUN apt-get update && apt-get install --yes --no-install-recommends clang llvm libbpf-dev libssl-dev pkg-config python3
+RUN apt-get update && \
+    apt-get install --yes --no-install-recommends clang llvm libbpf-dev libssl-dev pkg-config python3 python3-venv
 WORKDIR /bulkhead
 COPY . .
 
 FROM sources AS build-gateway
 # `--build-arg PGO=on` adds profile-guided optimisation, which builds twice and needs two CPUs without emulation.
+# Its training installs scripts/requirements.txt from PyPI.
 ARG PGO=off
 RUN if [ "$PGO" = on ]; then scripts/pgo.sh; \
     else cargo build --locked --profile optimised -p gateway --bin gateway; fi && \

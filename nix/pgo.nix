@@ -5,19 +5,22 @@
   bulkhead-gateway,
   python3,
   rustc,
-  snappy,
   util-linux,
   # A file that scripts/pgo.sh has written for the same sources and compiler.
   profile ? null,
 }:
+let
+  # These are the packages of scripts/requirements.txt that the benchmarks import.
+  python = python3.withPackages (it: [ it.cramjam it.opentelemetry-proto it.proto-plus it.protobuf ]);
+in
 bulkhead-gateway.overrideAttrs (old: {
   src = import ./source.nix { inherit lib; purpose = "training"; };
   cargoBuildType = "optimised";
-  nativeBuildInputs = old.nativeBuildInputs ++ [ python3 rustc.llvmPackages.llvm util-linux ];
+  nativeBuildInputs = old.nativeBuildInputs ++ [ rustc.llvmPackages.llvm util-linux ];
   env =
     old.env
     // old.passthru.bpfVariables
-    // { BULKHEAD_LIBSNAPPY = "${lib.getLib snappy}/lib/libsnappy.so"; }
+    // { PYTHON = "${python}/bin/python3"; }
     // lib.optionalAttrs (profile != null) { PGO_PROFILE = "${profile}"; };
   buildPhase = ''
     runHook preBuild

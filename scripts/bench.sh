@@ -61,7 +61,6 @@ used_by BENCH_VMAGENT 'scrape|edge'
 export BENCH_OTELCOL{,_FILELOG,_SYSLOG,_SPANMETRICS,_TAILSAMPLING,_TRANSFORM}
 export BENCH_{VLAGENT,VICTORIALOGS,ROTEL,PROMETHEUS,VMAGENT}
 need_rsyslog BENCH_RSYSLOG || true
-need_snappy || true
 if [ -z "$lanes" ] || [[ ,$lanes, == *,edge,* ]]; then
     need ip iproute2 "network namespaces" || true
     need mkfs.ext4 e2fsprogs "the disks of small boxes" || true

@@ -35,7 +35,7 @@ clean() {
 
 # The last matching rule applies, so the target directory comes after the directory that may contain it.
 build() { # build DIRECTORY [RUSTC_FLAG]
-    local sysroot flags program package command
+    local sysroot flags program package command profile=${PGO_PROFILE:-$dist/gateway.profdata}
     sysroot=$(rustc --print sysroot)
     flags=("--remap-path-prefix=$sysroot=/rust" "--remap-path-prefix=$cargo_home=/cargo"
         "--remap-path-prefix=$ROOT=/bulkhead" "--remap-path-prefix=$CARGO_TARGET_DIR=/bulkhead/target")
@@ -47,7 +47,11 @@ build() { # build DIRECTORY [RUSTC_FLAG]
         # Build each program separately, because cargo would otherwise unify the features of shared dependencies.
         command=(cargo build --frozen --target "$host" --profile "$PROFILE" -p "$package" --bin "$program")
         if [ "$program $PROFILE" = "gateway optimised" ]; then
-            command=(PGO_PROFILE="${PGO_PROFILE:-$dist/gateway.profdata}" scripts/pgo.sh --offline)
+            # The training's packages are installed here, because `clean` hides the settings of pip and of proxies.
+            # shellcheck disable=SC2119 # the lists are optional
+            [ -e "$profile" ] || [ -n "${PYTHON:-}" ] || need_python ||
+                fail "the packages of scripts/requirements.txt cannot be installed"
+            command=(PGO_PROFILE="$profile" PYTHON="${PYTHON:-}" scripts/pgo.sh --offline)
         fi
         clean CARGO_ENCODED_RUSTFLAGS="$(IFS=$'\x1f' && printf '%s' "${flags[*]}")" \
             "CARGO_PROFILE_${PROFILE^^}_STRIP=debuginfo" \

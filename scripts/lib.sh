@@ -278,13 +278,6 @@ need_journal_remote() {
     export BULKHEAD_JOURNAL_REMOTE_LIBS=${library%/*}
 }
 
-# Exports the path of the C library of snappy, with which scripts/testkit compresses pushes to Loki.
-need_snappy() {
-    local library
-    library=$(unpacked libsnappy1v5 "usr/lib/$(uname -m)-linux-gnu/libsnappy.so.1") || return 1
-    export BULKHEAD_LIBSNAPPY=$library
-}
-
 # need_rsyslog VARIABLE: exports the path of Debian's rsyslogd as VARIABLE, unless the user has set that, and the paths
 # of its modules and libraries.
 need_rsyslog() {

@@ -50,7 +50,6 @@ train() {
     llvm_profdata=$(merger) || fail "llvm-profdata $llvm is missing: install rustup's llvm-tools, or llvm-$llvm"
     # shellcheck disable=SC2119 # the lists are optional
     [ -n "${PYTHON:-}" ] || need_python || fail "the packages of scripts/requirements.txt cannot be installed"
-    [ -n "${BULKHEAD_LIBSNAPPY:-}" ] || need_snappy || true
     if [ -z "${PGO_BIN_DIR:-}" ]; then
         need_bpf_tools || fail "the probe's BPF program cannot be compiled: apt-get install clang libbpf-dev"
         # Naming the target keeps the caller's flags away from macros, which cannot be linked statically.
@@ -63,7 +62,6 @@ train() {
     install -D -t "$work/bin" "$CARGO_TARGET_DIR/$host/optimised/gateway" "$programs"/{loadgen,probe}
     say "training"
     env -i PATH="$PATH" PYTHONPATH="$PYTHONPATH:$ROOT/unprivileged-gateway/tests" \
-        ${BULKHEAD_LIBSNAPPY:+BULKHEAD_LIBSNAPPY="$BULKHEAD_LIBSNAPPY"} \
         "$PYTHON" -B -m benches.bench --short --systems bulkhead --lanes "$LANES" \
         --bin-dir "$work/bin" >"$work/log" || fail "the training failed: $(grep invalid: "$work/log")"
     # Functions that never ran are omitted, so that they are optimised as usual and not as rarely used ones.

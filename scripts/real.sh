@@ -64,9 +64,6 @@ case " $* " in "  " | *" syslog_behind_haproxy "*) need haproxy haproxy "the PRO
 need logger bsdutils "sending syslog" || true
 need npm npm "logs of Node.js, and libraries that push to Loki" || true
 
-# The measurements write Loki's own format, which is compressed with snappy.
-need_snappy || true
-
 need_python_sdk || echo "OpenTelemetry's SDK cannot be installed; scenarios that need it are skipped"
 
 tests=unprivileged-gateway/tests

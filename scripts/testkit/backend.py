@@ -1,60 +1,52 @@
 """A backend for Loki pushes, remote write, OTLP and Pyroscope that keeps what it gets. It is also a scrape target."""
 
 import gzip
-import struct
-from collections.abc import Callable, Iterator, Mapping
+import json
+import re
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import cached_property
 
-from .loki_push import Entry, read_push
-from .net import HttpServer, Json, Request, Response
-from .wire import fields, read_text, read_varint, unsnappy
+from google.protobuf.message import Message
+from opentelemetry.proto.common.v1.common_pb2 import InstrumentationScope
+from opentelemetry.proto.resource.v1.resource_pb2 import Resource
 
-# These maps name the fields of a message that are messages themselves.
-Schema = Mapping[int, "Schema"]
-PAIR: Schema = {2: {}}
-RESOURCE: Schema = {1: PAIR}
-POINTS: Schema = {1: {7: PAIR}}
-RECORDS: dict[str, Schema] = {
-    "logs": {5: {}, 6: PAIR},
-    "traces": {9: PAIR, 11: {3: PAIR}, 13: {4: PAIR}, 15: {}},
-    "metrics": {5: POINTS, 7: POINTS},
-}
-FIELD_NUMBER_MAX = 16
+from .messages import LokiPush, RemoteWrite, decode, from_labels, unsnappy
+from .net import HttpServer, Json, Request, Response
+from .otlp import as_json, read_request
+
 TENANT_HEADER = "X-Scope-OrgID"
 
 
-def decode(message: bytes, schema: Schema) -> Json:
-    """Returns the values of each field. It omits those with default values, which an encoder may or may not write."""
-    found = {}
-    for number in range(1, FIELD_NUMBER_MAX + 1):
-        inner = schema.get(number)
-        values = [
-            value.strip(b"\0") and value if inner is None else decode(value, inner) for value in fields(message, number)
-        ]
-        if any(values):
-            found[number] = values
-    return found
+@dataclass
+class Entry:
+    """A line of Loki. `time` is the Unix time in nanoseconds."""
+
+    text: str
+    time: int
+    labels: dict[str, str]
+    metadata: dict[str, str]
 
 
-def pairs(message: bytes, number: int) -> dict[str, str]:
-    """Returns the attributes in a field, whose values must be strings."""
-    return {read_text(pair, 1): read_text(next(fields(pair, 2)), 1) for pair in fields(message, number)}
+def read_push(body: bytes) -> Iterator[Entry]:
+    for stream in decode(LokiPush, unsnappy(body)).streams:
+        pairs = re.findall(r'(\w+)=("(?:[^"\\]|\\.)*")', stream.labels)
+        labels = {name: json.loads(quoted) for name, quoted in pairs}
+        for entry in stream.entries:
+            yield Entry(entry.line, entry.timestamp.ToNanoseconds(), labels, from_labels(entry.structured_metadata))
 
 
 @dataclass
 class Record:
-    """A log record, a span or a metric, with the encoded messages around it."""
+    """A log record, a span or a metric, with the messages around it."""
 
-    path: str
     tenant: str | None
-    resource: bytes
-    scope: bytes
-    message: bytes
+    resource: Resource
+    scope: InstrumentationScope
+    message: Message
 
     def decoded(self) -> Json:
-        own = decode(self.message, RECORDS[self.path.rpartition("/")[2]])
-        return [self.tenant, decode(self.resource, RESOURCE), decode(self.scope, {3: PAIR}), own]
+        return as_json([self.tenant, self.resource, self.scope, self.message])
 
 
 @dataclass
@@ -81,11 +73,12 @@ class Push:
         return unsnappy(self.body) if self.is_snappy else self.body
 
     def series(self) -> Iterator[Series]:
-        for series in fields(self.plain, 1):
-            labels = {read_text(label, 1): read_text(label, 2) for label in fields(series, 1)}
-            for sample in fields(series, 2):
-                (value,) = struct.unpack("<d", next(fields(sample, 1), bytes(8)))
-                yield Series(self.tenant, labels, value, read_varint(next(fields(sample, 2), b"\0"), 0)[0])
+        for series in decode(RemoteWrite, self.plain).timeseries:
+            labels = from_labels(series.labels)
+            yield from (Series(self.tenant, labels, sample.value, sample.timestamp) for sample in series.samples)
+
+    def records(self) -> Iterator[Record]:
+        return (Record(self.tenant, *parts) for parts in read_request(self.path.rpartition("/")[2], self.body))
 
 
 class Backend(HttpServer):
@@ -141,10 +134,4 @@ class Backend(HttpServer):
         return [one for push in list(self.pushes) if push.path == path for one in push.series()]
 
     def records(self, path: str) -> list[Record]:
-        return [
-            Record(path, tenant, next(fields(resource, 1), b""), next(fields(scope, 1), b""), message)
-            for tenant, body in self.bodies(path)
-            for resource in fields(body, 1)
-            for scope in fields(resource, 2)
-            for message in fields(scope, 2)
-        ]
+        return [one for push in list(self.pushes) if push.path == path for one in push.records()]

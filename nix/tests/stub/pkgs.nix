@@ -86,7 +86,7 @@ let
     generate = name: value: writeText name "%YAML 1.1\n---\n${toYaml "" value}\n";
   };
 in
-lib.genAttrs [ "curl" "installShellFiles" "iproute2" "jq" "libbpf" "snappy" "systemd" "util-linux" ] otherPackage
+lib.genAttrs [ "curl" "installShellFiles" "iproute2" "jq" "libbpf" "systemd" "util-linux" ] otherPackage
 // hostPackages
 // {
   inherit lib runCommand writeText;
@@ -97,6 +97,7 @@ lib.genAttrs [ "curl" "installShellFiles" "iproute2" "jq" "libbpf" "snappy" "sys
     hostPlatform = lib.systems.elaborate system;
     buildPlatform = hostPlatform;
   };
+  python3 = hostPackages.python3 // { withPackages = _: hostPackages.python3; };
   rustc = hostPackages.rustc // { inherit (self) llvmPackages; };
   rustPlatform = { inherit buildRustPackage; };
   llvmPackages = { clang-unwrapped = hostPackages.clang; inherit (hostPackages) llvm; };

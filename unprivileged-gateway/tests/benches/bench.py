@@ -167,13 +167,13 @@ class Bench:
                     if system.binary:
                         self.once(work.name, system, sampling.measure, work, round=round)
             case "ottl":
-                requests = prepared.otlp(settings.records, statements.json_fields)
+                requests = prepared.otlp(settings.records, statements.json_record)
                 with on_load_core():
                     for round, system in product(rounds, [*builds, self.ottl_collector]):
                         if system.binary:
                             self.once(lane, system, statements.measure, requests, round=round)
             case "log-metrics":
-                requests = prepared.otlp(settings.records, log_metrics.request_fields)
+                requests = prepared.otlp(settings.records, log_metrics.request_record)
                 with on_load_core():
                     for round, stages in product(rounds, log_metrics.WORKS):
                         self.once(stages.name, gateway, log_metrics.measure, stages, requests, round=round)

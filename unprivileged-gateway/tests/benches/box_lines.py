@@ -2,7 +2,6 @@
 
 import random
 import re
-import struct
 import threading
 from collections import Counter, defaultdict
 from collections.abc import Iterable
@@ -10,7 +9,7 @@ from datetime import UTC, datetime
 
 from testkit.backend import Backend
 from testkit.net import Request, Response
-from testkit.wire import blob, fields, fixed64, read_text, read_varint, text, unsnappy
+from testkit.otlp import encode_request, log_record
 
 PROTOBUF = {"Content-Type": "application/x-protobuf"}
 LINE_ID = re.compile(r" box=(\S+) n=(\d+) .* trace=[0-9a-f]{16}$")
@@ -28,9 +27,7 @@ def line(rng: random.Random, box: str, number: int) -> str:
 
 
 def otlp_request(lines: Iterable[str], unix_ns: int) -> bytes:
-    resource = blob(1, blob(1, text(1, "service.name") + blob(2, text(1, "shop"))))
-    records = b"".join(blob(2, fixed64(1, unix_ns) + blob(5, text(1, one))) for one in lines)
-    return blob(1, resource + blob(2, records))
+    return encode_request("logs", {"service.name": "shop"}, [log_record(one, unix_ns) for one in lines])
 
 
 class BoxBackend(Backend):
@@ -48,18 +45,10 @@ class BoxBackend(Backend):
             response = super().respond(request)
             for found in filter(None, (LINE_ID.search(entry.text) for entry in self.entries)):
                 self.lines[found[1]][int(found[2])] += 1
-            for _, body in self.bodies("/api/v1/write"):
-                self.add_samples(body)
+            for one in self.series("/api/v1/write"):
+                self.samples[one.labels.get("job", "")][one.time][tuple(one.labels.items())] = one.value
             self.entries, self.pushes = [], []
         return response
-
-    def add_samples(self, body: bytes) -> None:
-        for series in fields(unsnappy(body), 1):
-            labels = {read_text(label, 1): read_text(label, 2) for label in fields(series, 1)}
-            for sample in fields(series, 2):
-                (value,) = struct.unpack("<d", next(fields(sample, 1), bytes(8)))
-                unix_ms = read_varint(next(fields(sample, 2)), 0)[0]
-                self.samples[labels.get("job", "")][unix_ms][tuple(labels.items())] = value
 
     def arrivals(self, box: str) -> Counter[int]:
         """Returns how often each number has arrived."""

@@ -3,12 +3,13 @@
 from argparse import Namespace
 from dataclasses import dataclass
 
+from opentelemetry.proto.logs.v1.logs_pb2 import LogRecord
 from testkit.checks import wait_for
 from testkit.net import HttpServer, Json, Request, Response, free_port
-from testkit.wire import blob, double, text
+from testkit.otlp import attributes
 
 from .arrival import measure_arrival
-from .prepared import BATCH, Record, Sender, attribute, plain_fields
+from .prepared import BATCH, Record, Sender, plain_record
 from .stage import Row, Stage
 
 INPUT = "OTLP logs of 1,000 records"
@@ -34,11 +35,11 @@ PLAIN = Work("no rules", False)
 WORKS = [PLAIN, Work("a counter and a histogram", True)]
 
 
-def request_fields(one: Record) -> bytes:
-    """Returns the usual fields, a route and a duration."""
-    number = int(one.user[1:])
-    duration = blob(6, text(1, "duration") + blob(2, double(4, number % 2000 / 1000)))
-    return plain_fields(one) + attribute(6, "route", ROUTES[number % len(ROUTES)]) + duration
+def request_record(one: Record, unix_ns: int) -> LogRecord:
+    """Returns the usual record with a route and a duration."""
+    record, number = plain_record(one, unix_ns), int(one.user[1:])
+    record.attributes.extend(attributes({"route": ROUTES[number % len(ROUTES)], "duration": number % 2000 / 1000}))
+    return record
 
 
 def measure(stage: Stage, _: Namespace, work: Work, requests: list[bytes]) -> Row:

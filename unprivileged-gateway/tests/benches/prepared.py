@@ -15,12 +15,15 @@ from datetime import UTC, datetime
 from functools import cache
 from http.client import HTTPConnection
 
+from opentelemetry.proto.logs.v1.logs_pb2 import LogRecord
 from testkit.checks import expect
-from testkit.loki_push import SECOND, snappy, timestamp
-from testkit.wire import blob, text, uint
+from testkit.messages import LokiPush, encode, snappy, timestamp, to_labels
+from testkit.net import Json
+from testkit.otlp import encode_request, log_record
 
 from .pod_files import NAMESPACES, ROUTED_LEVELS, namespace, padded
 
+SECOND = 1_000_000_000
 BATCH, SOURCES_PER_BATCH = 1000, 4
 VARIANTS = NAMESPACES // SOURCES_PER_BATCH
 SYSLOG_CONNECTIONS = 4
@@ -53,17 +56,20 @@ def sources(variant: int) -> dict[str, list[Record]]:
     return {namespace(first + n): records[n::SOURCES_PER_BATCH] for n in range(SOURCES_PER_BATCH)}
 
 
-def batches(records: int, encode_time: Callable[[int], bytes], encode: Callable[[int, bytes], bytes]) -> list[bytes]:
-    """Encodes each variant once with a placeholder for the time, and fills in a copy for each batch.
+def batches(records: int, encode_time: Callable[[int], bytes], write: Callable[[int, int], bytes]) -> list[bytes]:
+    """Writes each variant once for each length of an encoded time, and fills in a copy for each batch.
 
-    The number of records is rounded up, so that every variant occurs equally often.
+    `write` takes a variant and a time. The number of records is rounded up, so that every variant occurs equally often.
     """
-    template, started = cache(encode), time.time_ns() - 60 * SECOND
+    started = time.time_ns() - 60 * SECOND
+    between_times: dict[tuple[int, int], list[bytes]] = {}
 
     def batch(number: int) -> bytes:
-        stamp = encode_time(started + number * SECOND // 1000)
-        blank = b"\xf5" * len(stamp)
-        return template(number % VARIANTS, blank).replace(BLANK_BATCH.encode(), b"%09x" % number).replace(blank, stamp)
+        variant, unix_ns = number % VARIANTS, started + number * SECOND // 1000
+        stamp = encode_time(unix_ns)
+        if (key := (variant, len(stamp))) not in between_times:
+            between_times[key] = write(variant, unix_ns).split(stamp)
+        return stamp.join(between_times[key]).replace(BLANK_BATCH.encode(), b"%09x" % number)
 
     return [batch(number) for number in range(-(-records // (BATCH * VARIANTS)) * VARIANTS)]
 
@@ -74,7 +80,8 @@ def syslog(records: int) -> list[bytes]:
     def encode_time(unix_ns: int) -> bytes:
         return f"{datetime.fromtimestamp(unix_ns / SECOND, UTC):%Y-%m-%dT%H:%M:%S.%fZ}".encode()
 
-    def encode(variant: int, stamp: bytes) -> bytes:
+    def write(variant: int, unix_ns: int) -> bytes:
+        stamp = encode_time(unix_ns)
         # The hosts take turns with each message, as they do behind a relay.
         messages = (
             b"<%d>1 %b %b" % (128 + SEVERITIES[one.level][0], stamp, f"{host} shop 4711 - - {one.text}".encode())
@@ -83,49 +90,43 @@ def syslog(records: int) -> list[bytes]:
         )
         return b"".join(b"%d %b" % (len(message), message) for message in messages)
 
-    return batches(records, encode_time, encode)
+    return batches(records, encode_time, write)
 
 
 def pushes(records: int) -> list[bytes]:
     """Returns pushes with streams of three labels, and entries with one pair of structured metadata."""
 
-    def encode(variant: int, stamp: bytes) -> bytes:
-        def entry(one: Record) -> bytes:
-            return blob(2, blob(1, stamp) + text(2, one.text) + blob(3, text(1, "user") + text(2, one.user)))
+    def write(variant: int, unix_ns: int) -> bytes:
+        def entry(one: Record) -> Json:
+            return {"timestamp": stamp, "line": one.text, "structured_metadata": to_labels({"user": one.user})}
 
-        return b"".join(
-            blob(1, text(1, f'{{app="shop", job="load", namespace="{name}"}}') + b"".join(map(entry, stream)))
-            for name, stream in sources(variant).items()
-        )
+        stamp = timestamp(unix_ns)
+        streams = [
+            {"labels": f'{{app="shop", job="load", namespace="{name}"}}', "entries": map(entry, own)}
+            for name, own in sources(variant).items()
+        ]
+        return encode(LokiPush, streams=streams)
 
-    return [snappy(push) for push in batches(records, timestamp, encode)]
-
-
-def attribute(number: int, name: str, value: str) -> bytes:
-    return blob(number, text(1, name) + blob(2, text(1, value)))
+    return [snappy(push) for push in batches(records, lambda at: timestamp(at).SerializeToString(), write)]
 
 
-def plain_fields(one: Record) -> bytes:
-    """Returns a severity, the text as the body, and one attribute."""
-    severity = uint(2, SEVERITIES[one.level][1]) + text(3, one.level.upper())
-    return severity + blob(5, text(1, one.text)) + attribute(6, "user", one.user)
+def plain_record(one: Record, unix_ns: int) -> LogRecord:
+    """Returns a record with a severity, the text as the body, and one attribute."""
+    severity, name = SEVERITIES[one.level][1], one.level.upper()
+    return log_record(one.text, unix_ns, {"user": one.user}, severity_number=severity, severity_text=name)
 
 
-def otlp(records: int, fields: Callable[[Record], bytes] = plain_fields) -> list[bytes]:
-    """Returns export requests whose resources have a service and a namespace. `fields` are those besides the time."""
+def otlp(records: int, convert: Callable[[Record, int], LogRecord] = plain_record) -> list[bytes]:
+    """Returns export requests whose resources have a service and a namespace."""
 
-    def encode(variant: int, stamp: bytes) -> bytes:
-        def record(one: Record) -> bytes:
-            # The first byte is the key of field 1, which has a fixed width.
-            return blob(2, b"\x09" + stamp + fields(one))
+    def write(variant: int, unix_ns: int) -> bytes:
+        def group(name: str, own: list[Record]) -> bytes:
+            resource = {"service.name": "shop", "k8s.namespace.name": name}
+            return encode_request("logs", resource, [convert(one, unix_ns) for one in own])
 
-        def resource(name: str) -> bytes:
-            return blob(1, attribute(1, "service.name", "shop") + attribute(1, "k8s.namespace.name", name))
+        return b"".join(group(name, own) for name, own in sources(variant).items())
 
-        by_name = sources(variant).items()
-        return b"".join(blob(1, resource(name) + blob(2, b"".join(map(record, own)))) for name, own in by_name)
-
-    return batches(records, struct.Struct("<Q").pack, encode)
+    return batches(records, struct.Struct("<Q").pack, write)
 
 
 class Sender:

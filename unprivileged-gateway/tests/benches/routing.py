@@ -8,8 +8,8 @@ from argparse import Namespace
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from testkit.backend import read_push
 from testkit.checks import expect_equal, wait_for
-from testkit.loki_push import read_push
 from testkit.net import HttpServer, Json, Request, Response, free_port
 from testkit.process import Process
 from testkit.programs import Gateway

@@ -20,10 +20,11 @@ from itertools import accumulate
 from pathlib import Path
 from threading import Event
 
+from opentelemetry.proto.logs.v1.logs_pb2 import LogRecord
 from testkit.checks import expect_equal, wait_for
 from testkit.net import Json, free_address, free_port, request
+from testkit.otlp import encode_request, log_record
 from testkit.process import Server, run
-from testkit.wire import blob, text, uint
 
 from .lanes import LOADS, measure_load
 from .prepared import BATCH, SEVERITIES, Sender
@@ -67,21 +68,22 @@ def template(variant: int, errors: int, has_rare_word: bool) -> bytes:
     """Returns a request in which `errors` lines of the second service have failed."""
     rng, (words, weights) = random.Random(variant), vocabulary()
 
-    def record(index: int) -> bytes:
+    def record(index: int) -> LogRecord:
         turn, position = divmod(index, PER_BATCH)
         level = "error" if position == 1 and turn < errors else "warn" if turn == 200 else "info"
         start = RARE_WORD if has_rare_word and index == 0 else ""
         body = (
             f"order-{BLANK_ORDER.decode()}{index:03} {start} {' '.join(rng.choices(words, cum_weights=weights, k=40))}"
         )
-        header = b"\x09" + (index * 32).to_bytes(2, "little") + BLANK_TIME + uint(2, SEVERITIES[level][1])
-        ids = blob(9, BLANK_TRACE + b"trace%03d" % turn) + blob(10, rng.randbytes(8))
-        return blob(2, header + text(3, level.upper()) + blob(5, text(1, body[:200])) + ids)
+        at = int.from_bytes((index * 32).to_bytes(2, "little") + BLANK_TIME, "little")
+        ids = {"trace_id": BLANK_TRACE + b"trace%03d" % turn, "span_id": rng.randbytes(8)}
+        return log_record(
+            body[:200], at, None, severity_number=SEVERITIES[level][1], severity_text=level.upper(), **ids
+        )
 
     def resource(position: int) -> bytes:
         name = f"service-{(variant * PER_BATCH + position) % SERVICES}"
-        header = blob(1, blob(1, text(1, "service.name") + blob(2, text(1, name))))
-        return blob(1, header + blob(2, b"".join(map(record, range(position, BATCH, PER_BATCH)))))
+        return encode_request("logs", {"service.name": name}, map(record, range(position, BATCH, PER_BATCH)))
 
     return b"".join(map(resource, range(PER_BATCH)))
 

@@ -8,15 +8,16 @@ import json
 from argparse import Namespace
 from pathlib import Path
 
+from opentelemetry.proto.logs.v1.logs_pb2 import LogRecord
 from testkit.checks import expect_equal
 from testkit.net import free_port
+from testkit.otlp import log_record
 from testkit.process import Server
 from testkit.programs import write_json
-from testkit.wire import blob, text
 
 from .arrival import measure_arrival
 from .pod_files import ROUTED_LEVELS
-from .prepared import BATCH, Record, Sender, attribute
+from .prepared import BATCH, Record, Sender
 from .stage import Row, Stage, System, installed
 
 STATEMENTS = [
@@ -32,12 +33,11 @@ def otelcol(bin_dir: Path) -> System:
     return System("otelcol with transform", installed(bin_dir, "BENCH_OTELCOL_TRANSFORM"), "otelcol", "in memory")
 
 
-def json_fields(one: Record) -> bytes:
+def json_record(one: Record, unix_ns: int) -> LogRecord:
     """Returns a body of about 300 bytes, and three attributes of which the statements delete one."""
     fields = {"level": one.level, "method": "GET", "http": {"status": 200, "ms": 12}, "user": one.user, "msg": one.text}
     attributes = {"thread.name": "worker-1", "code.function": "handle", "debug.step": "3"}
-    body = blob(5, text(1, json.dumps(fields, separators=(",", ":"))))
-    return body + b"".join(attribute(6, name, value) for name, value in attributes.items())
+    return log_record(json.dumps(fields, separators=(",", ":")), unix_ns, attributes)
 
 
 def start_gateway(stage: Stage, port: int) -> None:

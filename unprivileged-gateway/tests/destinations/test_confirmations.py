@@ -7,12 +7,16 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from opentelemetry.proto.logs.v1.logs_pb2 import LogRecord
+from opentelemetry.proto.metrics.v1.metrics_pb2 import Metric
+from testkit.backend import read_push
 from testkit.checks import expect, expect_equal, wait_equal, wait_for
-from testkit.loki_push import SECOND, read_push
+from testkit.messages import RemoteWrite, decode, unsnappy
 from testkit.net import HttpServer, Json, Request, Response, request
+from testkit.otlp import encode_request, gauge, log_record, point
 from testkit.programs import Gateway
-from testkit.wire import blob, double, fields, fixed64, text, unsnappy
 
+SECOND = 1_000_000_000
 WEEK = 7 * 86_400 * SECOND
 type Starter = Callable[..., Gateway]
 
@@ -32,16 +36,15 @@ def gateway_for(bin_dir: Path, directory: Path) -> Iterator[Starter]:
         yield start
 
 
-def export(gateway: Gateway, signal: str, items: bytes, service: str = "shop") -> None:
-    resource = blob(1, text(1, "service.name") + blob(2, text(1, service)))
-    body = blob(1, blob(1, resource) + blob(2, items))
+def export(gateway: Gateway, signal: str, records: list[LogRecord] | list[Metric], service: str = "shop") -> None:
+    body = encode_request(signal, {"service.name": service}, records)
     request(f"{gateway.otlp_url}/v1/{signal}", body, {"Content-Type": "application/x-protobuf"})
 
 
-def lines(old: int, current: int) -> bytes:
+def lines(old: int, current: int) -> list[LogRecord]:
     now = time.time_ns()
     times = [now - 2 * WEEK + number * SECOND for number in range(old)] + [now + number for number in range(current)]
-    return b"".join(blob(2, fixed64(1, at) + blob(5, text(1, f"line {at}"))) for at in times)
+    return [log_record(f"line {at}", at) for at in times]
 
 
 class Loki:
@@ -99,7 +102,7 @@ def test_requests_stay_within_the_burst_size(gateway_for: Starter, burst: int) -
     sizes = []
 
     def mimir(write: Request) -> Response:
-        series = list(fields(unsnappy(write.body), 1))
+        series = [one.SerializeToString() for one in decode(RemoteWrite, unsnappy(write.body)).timeseries]
         sizes.append(len(series))
         if len(series) > burst:
             return Response(429, b"exceeded the ingestion burst size limit (err-mimir-tenant-max-ingestion-rate)")
@@ -107,8 +110,8 @@ def test_requests_stay_within_the_burst_size(gateway_for: Starter, burst: int) -
         return Response(200)
 
     gateway = gateway_for("remote_write", mimir)
-    gauge = blob(5, blob(1, fixed64(3, time.time_ns()) + double(4, 1)))
-    export(gateway, "metrics", b"".join(blob(2, text(1, f"queue_{number}") + gauge) for number in range(6000)))
+    sample = point(1, time.time_ns())
+    export(gateway, "metrics", [gauge(f"queue_{number}", sample) for number in range(6000)])
     wait_equal("the stored samples", lambda: len(stored), 6000)
     expect(len(sizes) < 20 + 4 * 6000 / burst, f"the requests are needlessly small: {sizes}")
 
@@ -127,11 +130,11 @@ def test_new_lines_do_not_overtake_the_backlog_of_a_filling_wal(gateway_for: Sta
     fill_level = partial(gateway.metric, "bulkhead_wal_fill_ratio", '"logs"')
 
     def is_nearly_full() -> bool:
-        export(gateway, "logs", blob(2, blob(5, text(1, "x" * 100_000))) * 10)
+        export(gateway, "logs", [log_record("x" * 100_000)] * 10)
         return fill_level() >= 0.82
 
     def is_newest_stored() -> bool:
-        export(gateway, "logs", blob(2, blob(5, text(1, "newest"))))
+        export(gateway, "logs", [log_record("newest")])
         return bool(levels)
 
     wait_for("the WAL to fill", is_nearly_full, 120, interval=0)

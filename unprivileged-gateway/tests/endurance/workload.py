@@ -5,12 +5,15 @@ import itertools
 import random
 import time
 from collections import Counter
+from functools import partial
 from pathlib import Path
 
+from google.protobuf.message import Message
+from opentelemetry.proto.trace.v1.trace_pb2 import Span
 from testkit.checks import wait_for
 from testkit.net import Json, request
+from testkit.otlp import CUMULATIVE, DELTA, attributes, counter, encode_request, log_record, point
 from testkit.programs import Gateway
-from testkit.wire import blob, double, fixed64, text, uint
 
 from .machine import SECOND, Clock
 
@@ -29,17 +32,7 @@ STAGES: list[Json] = [
     {"name": "tidy", "signal": "metrics", "relabel": [{"action": "labeldrop", "regex": "temporary"}]},
     {"name": "pods", "signal": "metrics", "where": {"name": "shop_.*"}, "sum": {"without": ["instance", "pod"]}},
 ]
-SERVER, CLIENT = 2, 3
-DELTA, CUMULATIVE = 1, 2
 RECORDS_PER_REQUEST = 20
-
-
-def attributes(number: int, pairs: dict[str, str]) -> bytes:
-    return b"".join(blob(number, text(1, name) + blob(2, text(1, value))) for name, value in pairs.items())
-
-
-def counter(name: str, temporality: int, points: list[bytes]) -> bytes:
-    return text(1, name) + blob(7, b"".join(blob(1, point) for point in points) + uint(2, temporality) + uint(3, 1))
 
 
 class PodLog:
@@ -78,10 +71,10 @@ class Workload:
         self.records: set[str] = set()
         self.totals: Counter[str] = Counter()
 
-    def post(self, gateway: Gateway, signal: str, service: str, pod: str, items: list[bytes]) -> None:
+    def post(self, gateway: Gateway, signal: str, service: str, pod: str, items: list[Message]) -> None:
         """Sends a request until it is accepted, as an SDK does."""
-        resource = attributes(1, {"service.name": service, "service.instance.id": pod, "k8s.pod.name": pod})
-        body = blob(1, blob(1, resource) + blob(2, b"".join(blob(2, item) for item in items)))
+        resource = {"service.name": service, "service.instance.id": pod, "k8s.pod.name": pod}
+        body = encode_request(signal, resource, items)
         url, headers = f"{gateway.otlp_url}/v1/{signal}", {"Content-Type": "application/x-protobuf"}
         wait_for(f"{url} to accept a request", lambda: request(url, body, headers).status == 200, 120)
 
@@ -92,18 +85,20 @@ class Workload:
         return [f"{order}hunter2" for order in orders] + ["GET /healthz"]
 
     def send_logs(self, gateway: Gateway, pod: str) -> None:
-        records = [fixed64(1, self.clock.now_ns()) + blob(5, text(1, line)) for line in self.new_lines()]
+        records = [log_record(line, self.clock.now_ns()) for line in self.new_lines()]
         self.post(gateway, "logs", "shop", pod, records)
 
     def send_calls(self, gateway: Gateway, pod: str) -> None:
         """The two spans of each call come in different requests, and most spans of the cache are not stored."""
         now = self.clock.now_ns()
-        common = text(5, "GET") + fixed64(7, now - SECOND // 100) + fixed64(8, now)
+        span = partial(Span, name="GET", start_time_unix_nano=now - SECOND // 100, end_time_unix_nano=now)
         clients, servers = [], []
         for _ in range(RECORDS_PER_REQUEST):
-            trace, client, name = blob(1, random.randbytes(16)), random.randbytes(8), f"span-{next(self.numbers):08}"
-            clients.append(trace + blob(2, client) + uint(6, CLIENT) + common + attributes(9, {"id": name}))
-            servers.append(trace + blob(2, random.randbytes(8)) + blob(4, client) + uint(6, SERVER) + common)
+            trace, client, server = random.randbytes(16), random.randbytes(8), random.randbytes(8)
+            name = f"span-{next(self.numbers):08}"
+            own = attributes({"id": name})
+            clients.append(span(trace_id=trace, span_id=client, kind=Span.SPAN_KIND_CLIENT, attributes=own))
+            servers.append(span(trace_id=trace, span_id=server, parent_span_id=client, kind=Span.SPAN_KIND_SERVER))
             self.records.add(name)
 
         self.post(gateway, "traces", "shop", pod, clients)
@@ -115,20 +110,19 @@ class Workload:
         """A new pod has a cumulative counter, and three workers that report deltas of the same period."""
         start = self.clock.now_ns() - SECOND
         for value in (1, 2, 3):
-            delta = fixed64(2, start) + fixed64(3, start + SECOND) + double(4, value)
-            total = fixed64(2, start) + fixed64(3, start + value * SECOND // 4) + double(4, 10 * value)
-            metrics = [counter("shop_paid", DELTA, [delta]), counter("shop_visits", CUMULATIVE, [total])]
+            delta = point(value, start + SECOND, start)
+            total = point(10 * value, start + value * SECOND // 4, start)
+            metrics = [counter("shop_paid", DELTA, delta), counter("shop_visits", CUMULATIVE, total)]
             self.post(gateway, "metrics", "shop", pod, metrics)
             self.totals.update(shop_paid_total=value, shop_visits_total=10)
 
     def send_history(self, gateway: Gateway, scrapes: int, series: int) -> None:
         """Sends the samples of the past, with a scrape every 30 s."""
         start = self.clock.now_ns() - 30 * SECOND * scrapes
-        labels = [attributes(7, {"device": f"disk-{number}"}) for number in range(series)]
         for scrape in range(1, scrapes + 1):
-            at = fixed64(3, start + 30 * SECOND * scrape)
-            points = [own + at + double(4, scrape * number) for number, own in enumerate(labels)]
-            self.post(gateway, "metrics", "disks", "exporter", [counter("disk_reads", CUMULATIVE, points)])
+            at = start + 30 * SECOND * scrape
+            points = [point(scrape * number, at, own={"device": f"disk-{number}"}) for number in range(series)]
+            self.post(gateway, "metrics", "disks", "exporter", [counter("disk_reads", CUMULATIVE, *points)])
             self.totals["disk_reads_total"] += sum(range(series))
 
     def write_pod_log(self, log: PodLog) -> None:

@@ -10,11 +10,11 @@ Usage: application.py ENDPOINT METRIC_INTERVAL_MS
 import logging
 import sys
 
-from opentelemetry import metrics, trace
 from opentelemetry.exporter.otlp.proto.http._log_exporter import OTLPLogExporter
 from opentelemetry.exporter.otlp.proto.http.metric_exporter import OTLPMetricExporter
 from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
 from opentelemetry.instrumentation.logging.handler import LoggingHandler
+from opentelemetry.metrics import get_meter, set_meter_provider
 from opentelemetry.sdk._logs import LoggerProvider
 from opentelemetry.sdk._logs.export import BatchLogRecordProcessor
 from opentelemetry.sdk.metrics import MeterProvider
@@ -22,6 +22,7 @@ from opentelemetry.sdk.metrics.export import PeriodicExportingMetricReader
 from opentelemetry.sdk.resources import Resource
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import BatchSpanProcessor
+from opentelemetry.trace import get_tracer, set_tracer_provider
 
 TIMEOUT_S = 60
 TILLS = 20
@@ -31,7 +32,7 @@ def main(endpoint: str, metric_interval_ms: float) -> None:
     resource = Resource.create({"service.name": "checkout"})
     tracers = TracerProvider(resource=resource)
     tracers.add_span_processor(BatchSpanProcessor(OTLPSpanExporter(f"{endpoint}/v1/traces", timeout=TIMEOUT_S)))
-    trace.set_tracer_provider(tracers)
+    set_tracer_provider(tracers)
     loggers = LoggerProvider(resource=resource)
     loggers.add_log_record_processor(BatchLogRecordProcessor(OTLPLogExporter(f"{endpoint}/v1/logs", timeout=TIMEOUT_S)))
     log = logging.getLogger("orders")
@@ -40,9 +41,9 @@ def main(endpoint: str, metric_interval_ms: float) -> None:
     exporter = OTLPMetricExporter(f"{endpoint}/v1/metrics", timeout=TIMEOUT_S)
     reader = PeriodicExportingMetricReader(exporter, metric_interval_ms)
     meters = MeterProvider([reader], resource=resource)
-    metrics.set_meter_provider(meters)
+    set_meter_provider(meters)
 
-    tracer, meter = trace.get_tracer("checkout"), metrics.get_meter("checkout")
+    tracer, meter = get_tracer("checkout"), get_meter("checkout")
     orders, last_order = meter.create_counter("orders", "{order}", "Orders served."), meter.create_gauge("last_order")
     served = 0
     for line in sys.stdin:

@@ -1,6 +1,6 @@
 """Builds and sends OTLP requests in protobuf, and profiles in pprof.
 
-The messages are encoded here, because the SDKs refuse to send what the scenarios test: IDs of an invalid length, old
+The messages are built here, because the SDKs refuse to send what the scenarios test: IDs of an invalid length, old
 timestamps and invalid names.
 """
 
@@ -9,11 +9,15 @@ import os
 import time
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
+from typing import Any
 from urllib.parse import urlencode
 
+from opentelemetry.proto.logs.v1.logs_pb2 import SEVERITY_NUMBER_INFO, LogRecord
+from opentelemetry.proto.trace.v1 import trace_pb2
+from testkit.messages import Profile, encode
 from testkit.net import fetch, request
+from testkit.otlp import encode_request, gauge, log_record, point
 from testkit.programs import Gateway
-from testkit.wire import blob, double, fixed64, packed, text, uint
 
 SECOND = 1_000_000_000
 HOUR = 3600 * SECOND
@@ -23,14 +27,6 @@ PROTOBUF_TYPE = {"Content-Type": "application/x-protobuf"}
 def now() -> int:
     """Returns the Unix time in nanoseconds."""
     return time.time_ns()
-
-
-def attributes(number: int, pairs: Mapping[str, str]) -> bytes:
-    return b"".join(blob(number, text(1, name) + blob(2, text(1, value))) for name, value in pairs.items())
-
-
-def resource(service: str) -> bytes:
-    return blob(1, attributes(1, {"service.name": service}))
 
 
 @dataclass
@@ -43,10 +39,9 @@ class Line:
     trace_id: bytes = b""
     span_id: bytes = b""
 
-    def encode(self) -> bytes:
-        header = fixed64(1, self.at) + uint(2, 9) + text(3, "INFO")
-        ids = b"".join(blob(number, id) for number, id in ((9, self.trace_id), (10, self.span_id)) if id)
-        return header + blob(5, text(1, self.body)) + attributes(6, self.attributes) + ids
+    def message(self) -> LogRecord:
+        severity = {"severity_number": SEVERITY_NUMBER_INFO, "severity_text": "INFO"}
+        return log_record(self.body, self.at, self.attributes, trace_id=self.trace_id, span_id=self.span_id, **severity)
 
 
 @dataclass
@@ -58,36 +53,42 @@ class Span:
     span_id: bytes = field(default_factory=lambda: os.urandom(8))
     end: int = field(default_factory=now)
 
-    def encode(self) -> bytes:
-        ids = blob(1, self.trace_id) + blob(2, self.span_id)
-        return ids + text(5, self.name) + uint(6, 2) + fixed64(7, self.end - SECOND // 100) + fixed64(8, self.end)
+    def message(self, **more: Any) -> trace_pb2.Span:
+        more |= {"start_time_unix_nano": self.end - SECOND // 100, "end_time_unix_nano": self.end}
+        kind = trace_pb2.Span.SPAN_KIND_SERVER
+        return trace_pb2.Span(trace_id=self.trace_id, span_id=self.span_id, name=self.name, kind=kind, **more)
 
 
 def logs(service: str, lines: Iterable[Line]) -> bytes:
-    return blob(1, resource(service) + blob(2, b"".join(blob(2, line.encode()) for line in lines)))
+    return encode_request("logs", {"service.name": service}, [line.message() for line in lines])
 
 
 def traces(service: str, spans: Iterable[Span]) -> bytes:
-    return blob(1, resource(service) + blob(2, b"".join(blob(2, span.encode()) for span in spans)))
+    return encode_request("traces", {"service.name": service}, [span.message() for span in spans])
 
 
 def gauges(service: str, values: Iterable[tuple[str, float, int]]) -> bytes:
     """Returns a request with one gauge for each name, value and time."""
-    metrics = (text(1, name) + blob(5, blob(1, fixed64(3, at) + double(4, value))) for name, value, at in values)
-    return blob(1, resource(service) + blob(2, b"".join(blob(2, metric) for metric in metrics)))
+    metrics = [gauge(name, point(value, at)) for name, value, at in values]
+    return encode_request("metrics", {"service.name": service}, metrics)
 
 
 def pprof(samples: int, at: int | None = None, kind: str = "cpu", unit: str = "nanoseconds", padding: int = 0) -> bytes:
     """Returns a gzipped profile in which `main` calls `work`. `padding` adds that many bytes of unused strings."""
     strings = ["", kind, unit, "main", "work", "shop.go", *(f"{n:0>1000}" for n in range(padding // 1000))]
-    functions = b"".join(
-        blob(5, uint(1, id) + uint(2, name) + uint(3, name) + uint(4, 5)) for id, name in ((1, 3), (2, 4))
+    sample_type = {"type": 1, "unit": 2}
+    profile = encode(
+        Profile,
+        sample_type=[sample_type],
+        sample=[{"location_id": [2, 1], "value": [samples]}],
+        location=[{"id": id, "line": [{"function_id": id, "line": 10}]} for id in (1, 2)],
+        function=[{"id": id, "name": name, "system_name": name, "filename": 5} for id, name in ((1, 3), (2, 4))],
+        string_table=strings,
+        time_nanos=now() if at is None else at,
+        duration_nanos=10 * SECOND,
+        period_type=sample_type,
+        period=1,
     )
-    locations = b"".join(blob(4, uint(1, id) + blob(4, uint(1, id) + uint(2, 10))) for id in (1, 2))
-    sample_type = uint(1, 1) + uint(2, 2)
-    profile = blob(1, sample_type) + blob(2, packed(1, [2, 1]) + packed(2, [samples])) + locations + functions
-    profile += b"".join(text(6, string) for string in strings)
-    profile += uint(9, now() if at is None else at) + uint(10, 10 * SECOND) + blob(11, sample_type) + uint(12, 1)
     return gzip.compress(profile, 1)
 
 

@@ -12,9 +12,9 @@ import time
 from itertools import pairwise
 from pathlib import Path
 
+from testkit.messages import unsnappy
 from testkit.net import HttpServer, Request, Response, request
 from testkit.programs import Gateway
-from testkit.wire import unsnappy
 
 from .records import HOUR, Line, accept, logs, now
 from .servers import MEASURED, Loki, UnlimitedLoki

@@ -5,13 +5,14 @@ import random
 import time
 from collections.abc import Callable
 
+from opentelemetry.proto.logs.v1.logs_pb2 import LogRecord
 from testkit.checks import expect, expect_equal, wait_equal, wait_for
 from testkit.net import HttpServer, Json, Request, Response, fetch, free_port
+from testkit.otlp import encode_request, log_record
 from testkit.process import Server
 from testkit.programs import Gateway, Prometheus, write_json
-from testkit.wire import blob, fixed64, text, uint
 
-from .records import PROTOBUF_TYPE, accept, attributes, now, resource
+from .records import PROTOBUF_TYPE, accept, now
 from .stage import Trial, scenario
 
 REQUESTS, RECORDS_PER_REQUEST = 50, 200
@@ -28,10 +29,10 @@ TOLERANCE = 0.01
 Counts = dict[tuple[str, ...], float]
 
 
-def log_record(rng: random.Random) -> bytes:
+def random_record(rng: random.Random) -> LogRecord:
     body = rng.choice(["done", "timeout after 3 s", "request timed out", "倉庫 is empty"])
     pairs = {"route": rng.choice(["/items", "/cart", "/health"]), "method": rng.choice(["GET", "PUT"])}
-    return fixed64(1, now()) + uint(2, rng.choice([5, 9, 13, 17, 21])) + blob(5, text(1, body)) + attributes(6, pairs)
+    return log_record(body, now(), pairs, severity_number=rng.choice([5, 9, 13, 17, 21]))
 
 
 def start_counting_collector(trial: Trial, backend: HttpServer) -> Server:
@@ -85,8 +86,8 @@ def test_counts_of_logs_equal_the_collectors(trial: Trial) -> None:
     gateway = trial.gateway({"remote_write": {"p": {"url": prometheus.push_url()}}}, process=stages)
     rng = random.Random(1)
     for _ in range(REQUESTS):
-        records = b"".join(blob(2, log_record(rng)) for _ in range(RECORDS_PER_REQUEST))
-        body = blob(1, resource(rng.choice(["cart", "bücher"])) + blob(2, records))
+        records = [random_record(rng) for _ in range(RECORDS_PER_REQUEST)]
+        body = encode_request("logs", {"service.name": rng.choice(["cart", "bücher"])}, records)
         accept(gateway, "logs", body)
         fetch(collector.url("/v1/logs"), body, PROTOBUF_TYPE)
 

@@ -12,9 +12,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
-from testkit.backend import Backend
+from testkit.backend import Backend, Entry
 from testkit.checks import Failed, expect, wait_for
-from testkit.loki_push import Entry
 from testkit.programs import Gateway, Probe
 
 from .loggers import IN_ZONE, QUICK, RUNTIMES, Event, Log

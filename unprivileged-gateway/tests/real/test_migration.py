@@ -15,14 +15,16 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
-from testkit.backend import Backend, pairs
+from opentelemetry.proto.resource.v1.resource_pb2 import Resource
+from opentelemetry.proto.trace.v1.trace_pb2 import Status
+from testkit.backend import Backend
 from testkit.checks import expect, expect_equal, wait_equal, wait_for
 from testkit.net import JSON_TYPE, Json, fetch, free_port, request
+from testkit.otlp import attributes, encode_request, pairs
 from testkit.process import Process, Server, run
 from testkit.programs import Gateway, Probe, write_json
-from testkit.wire import blob, fields, read_text, text, uint
 
-from .records import PROTOBUF_TYPE, SECOND, Line, Span, attributes, gauges, logs, now, resource, traces
+from .records import PROTOBUF_TYPE, SECOND, Line, Span, gauges, logs, now, traces
 from .stage import Trial, scenario
 
 OLD_FILES = Path(__file__).with_name("old_files")
@@ -103,12 +105,13 @@ def labels_of(backend: Backend, path: str, name: str) -> dict[str, str]:
 
 def span_with(values: Mapping[str, str], trace_id: bytes) -> bytes:
     """Returns a request with one span that has these attributes, an event, a link and a status."""
-    span = Span("pay", trace_id, b"spanspan", PAST).encode() + attributes(9, values)
-    span += blob(11, text(2, "retry") + attributes(3, {"try": "2"})) + blob(
-        13, blob(1, trace_id) + blob(2, b"previous")
+    span = Span("pay", trace_id, b"spanspan", PAST).message(
+        attributes=attributes(values),
+        events=[{"name": "retry", "attributes": attributes({"try": "2"})}],
+        links=[{"trace_id": trace_id, "span_id": b"previous"}],
+        status=Status(message="declined", code=Status.STATUS_CODE_ERROR),
     )
-    scope = blob(1, text(1, "till") + text(2, "1.2")) + blob(2, span + blob(15, text(2, "declined") + uint(3, 2)))
-    return blob(1, resource("shop") + blob(2, scope))
+    return encode_request("traces", {"service.name": "shop"}, [span], {"name": "till", "version": "1.2"})
 
 
 @scenario("python", short=True)
@@ -139,10 +142,10 @@ def test_converted_alloy_file_delivers_as_before(trial: Trial) -> None:
     expect_equal("the labels", labels_of(backend, "/write", "doors_open"), {"__name__": "doors_open", **kept})
     wait_equal("the spans", lambda: len(backend.records("/otlp/v1/traces")), 1)
 
-    def metrics() -> dict[str, bytes]:
-        return {read_text(metric.message, 1): metric.resource for metric in backend.records("/otlp/v1/metrics")}
+    def metrics() -> dict[str, Resource]:
+        return {metric.message.name: metric.resource for metric in backend.records("/otlp/v1/metrics")}
 
-    service = pairs(wait_for("the series as OTLP", lambda: metrics().get("doors_open")), 1)
+    service = pairs(wait_for("the series as OTLP", lambda: metrics().get("doors_open")))
     expect_equal("their service", (service["service.name"], service["service.instance.id"]), ("doors", "cellar"))
     # The metric was stored before the next scrape, so it would have arrived by the time of its series.
     scrapes = len(backend.series("/write")), len(backend.records("/otlp/v1/metrics"))
@@ -191,14 +194,14 @@ def test_converted_collector_pipelines_keep_their_own_rules(trial: Trial) -> Non
     move.export("metrics", gauges("shop", [("tills_open", 2, now())]), headers)
 
     def bodies(path: str) -> list[str]:
-        return [read_text(next(fields(record.message, 5)), 1) for record in backend.records(path)]
+        return [record.message.body.string_value for record in backend.records(path)]
 
     wait_equal("all log records", lambda: bodies("/all/v1/logs"), ["cart pin=12", "login pin=?"])
     wait_equal("the audit's records", lambda: bodies("/some/v1/logs"), ["login pin=?"])
     wait_equal("all spans", lambda: len(backend.records("/all/v1/traces")), 200)
     span = backend.records("/all/v1/traces")[0]
     expected = {"service.name": "shop", "host.name": "cellar", "os.type": "linux", "customer": "c7"}
-    expect_equal("the attributes of a span", pairs(span.resource, 1) | pairs(span.message, 9), expected)
+    expect_equal("the attributes of a span", pairs(span.resource) | pairs(span.message), expected)
     ledger = ("sent", "unwanted")
     wait_equal("the sampler's spans", lambda: sum(map(gateway.destination("otlp/some-traces").get, ledger)), 200)
     expect(60 < (sampled := len(backend.records("/some/v1/traces"))) < 140, f"{sampled} of 200 spans were sampled")
@@ -222,9 +225,9 @@ def test_converted_processors_give_the_records_of_the_collector(trial: Trial) ->
     }
 
     def decoded(side: str, signal: str) -> list[str]:
-        records = (str(record.decoded())[:2_000] for record in backend.records(f"/{side}/v1/{signal}"))
+        records = (str(record.decoded())[:4_000] for record in backend.records(f"/{side}/v1/{signal}"))
         # The report says that the gateway adds the threshold.
-        return sorted(record.replace("3: [b'ot=th:c'], ", "") for record in records)
+        return sorted(record.replace("'trace_state': 'ot=th:c', ", "") for record in records)
 
     for signal, body in requests.items():
         ours.export(signal, body)
@@ -315,7 +318,7 @@ def test_converted_collector_file_sends_the_same_records(trial: Trial) -> None:
         return sorted(str(record.decoded()) for record in backend.records(f"/{side}/{path}"))
 
     def counted(side: str) -> set[str]:
-        return {read_text(record.message, 1) for record in backend.records(f"/{side}/counts/v1/metrics")}
+        return {record.message.name for record in backend.records(f"/{side}/counts/v1/metrics")}
 
     for side in "ours", "theirs":
         wait_equal(f"the span metrics of {side}", lambda: counted(side), {"traces.span.metrics.calls"})
@@ -348,4 +351,4 @@ def test_converted_collector_file_connects_a_collector_beside_the_gateway(trial:
     move.start_old("otelcol", move.ports["otlp"], *flags)
     move.export("traces", traces("shop", [Span("pay")]))
     spans = wait_for("a span at the backend", lambda: backend.records("/out/v1/traces"))
-    expect_equal("the way of the spans", [pairs(span.resource, 1).get("via") for span in spans], ["gateway"])
+    expect_equal("the way of the spans", [pairs(span.resource).get("via") for span in spans], ["gateway"])

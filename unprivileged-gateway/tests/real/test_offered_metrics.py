@@ -4,21 +4,22 @@ import json
 import math
 import os
 import random
-import struct
+from functools import partial
 
 import pytest
+from opentelemetry.proto.metrics.v1.metrics_pb2 import ExponentialHistogram, Histogram, Metric, Sum, Summary
 from testkit import net
 from testkit.checks import expect, expect_equal, wait_equal, wait_for
+from testkit.messages import RemoteWrite, encode, snappy, to_labels
 from testkit.net import Json, fetch, free_address
+from testkit.otlp import CUMULATIVE, DELTA, counter, encode_request, gauge, point
 from testkit.process import output
 from testkit.programs import Prometheus
-from testkit.wire import blob, double, fixed64, packed, sint, text, uint, varint
 
-from .records import SECOND, attributes, now
+from .records import SECOND, now
 from .stage import Trial, scenario
 from .test_migration import Move
 
-DELTA, CUMULATIVE = 1, 2
 PROTOCOLS = {"text": "PrometheusText0.0.4", "open": "OpenMetricsText1.0.0", "protobuf": "PrometheusProto"}
 # The listeners of the old file, which borrows the ports of other protocols.
 LISTENERS = {"plain": "push", "shop": "syslog"}
@@ -26,33 +27,28 @@ LISTENERS = {"plain": "push", "shop": "syslog"}
 
 def request(start: int, end: int) -> bytes:
     """Returns metrics of each type, whose delta points cover this period."""
-    times = fixed64(2, start) + fixed64(3, end)
-    labels = {"http.route": '/a "b"\\\n', "größe": "倉庫"}
+    number = partial(point, at=end, start=start, own={"http.route": '/a "b"\\\n', "größe": "倉庫"})
 
-    def number(value: float) -> bytes:
-        return blob(1, attributes(7, labels) + times + double(4, value))
+    def points(**fields: Json) -> Json:
+        return [{"start_time_unix_nano": start, "time_unix_nano": end, **fields}]
 
-    def histogram(temporality: int) -> bytes:
-        buckets = blob(6, struct.pack("<3Q", 1, 2, 3)) + blob(7, struct.pack("<2d", 0.5, 1))
-        return blob(9, blob(1, times + fixed64(4, 6) + double(5, 7.5) + buckets) + uint(2, temporality))
-
-    positive = blob(8, sint(1, 1) + packed(2, [1, 0, 2]))
-    exponential = times + fixed64(4, 4) + double(5, 9) + sint(6, 1) + fixed64(7, 1) + positive
-    summary = times + fixed64(4, 3) + double(5, 6) + blob(6, double(1, 0.5) + double(2, 2))
+    buckets = points(count=6, sum=7.5, bucket_counts=[1, 2, 3], explicit_bounds=[0.5, 1])
+    sizes = points(count=4, sum=9, scale=1, zero_count=1, positive={"offset": 1, "bucket_counts": [1, 0, 2]})
+    exponential = ExponentialHistogram(data_points=sizes, aggregation_temporality=CUMULATIVE)
+    summary = Summary(data_points=points(count=3, sum=6, quantile_values=[{"quantile": 0.5, "value": 2}]))
     metrics = [
-        text(1, "queue.length") + text(2, "Waiting\norders") + text(3, "{order}") + blob(5, number(3)),
-        text(1, "cpu.share") + text(3, "1") + blob(5, number(0.25)),
-        text(1, "sent") + text(3, "By") + blob(7, number(900) + uint(2, CUMULATIVE) + uint(3, 1)),
-        text(1, "orders") + blob(7, number(5) + uint(2, DELTA) + uint(3, 1)),
-        text(1, "open.carts") + blob(7, number(-2) + uint(2, CUMULATIVE)),
-        text(1, "wait") + text(3, "s") + histogram(CUMULATIVE),
-        text(1, "pay") + text(3, "ms") + histogram(DELTA),
-        text(1, "size") + blob(10, blob(1, exponential) + uint(2, CUMULATIVE)),
-        text(1, "pause") + text(3, "s") + blob(11, blob(1, summary)),
+        gauge("queue.length", number(3), description="Waiting\norders", unit="{order}"),
+        gauge("cpu.share", number(0.25), unit="1"),
+        counter("sent", CUMULATIVE, number(900), unit="By"),
+        counter("orders", DELTA, number(5)),
+        Metric(name="open.carts", sum=Sum(data_points=[number(-2)], aggregation_temporality=CUMULATIVE)),
+        Metric(name="wait", unit="s", histogram=Histogram(data_points=buckets, aggregation_temporality=CUMULATIVE)),
+        Metric(name="pay", unit="ms", histogram=Histogram(data_points=buckets, aggregation_temporality=DELTA)),
+        Metric(name="size", exponential_histogram=exponential),
+        Metric(name="pause", unit="s", summary=summary),
     ]
     service = {"service.name": "cart", "service.namespace": "shop", "service.instance.id": "a", "host.name": "h"}
-    scope = blob(1, text(1, "till") + text(2, "1.2")) + b"".join(blob(2, metric) for metric in metrics)
-    return blob(1, blob(1, attributes(1, service)) + blob(2, scope))
+    return encode_request("metrics", service, metrics, {"name": "till", "version": "1.2"})
 
 
 def jobs(moves: dict[str, Move]) -> list[Json]:
@@ -130,11 +126,11 @@ def unusual_metrics(seed: int) -> bytes:
             summary: [("", {"quantile": choose(["0.5", "0.9", "90"])}), *totals],
         }
         common: dict[str, str] = choose([{}, {}, {"__replica": "a"}])
-        message += blob(3, uint(1, kind) + text(2, name))
+        message += encode(RemoteWrite, metadata=[{"type": kind, "metric_family_name": name}])
         for part, own in parts.get(kind, [("", {})])[: choose([1, 3, 4, 4, 4])]:
-            labels = sorted(({"__name__": name + part} | common | own).items())
-            sample = double(1, choose([2] * 12 + [1, 2.5, -1, math.nan, math.inf])) + uint(2, now() // 10**6)
-            message += blob(1, b"".join(blob(1, text(1, k) + text(2, v)) for k, v in labels) + blob(2, sample))
+            labels = to_labels({"__name__": name + part} | common | own)
+            sample = {"value": choose([2] * 12 + [1, 2.5, -1, math.nan, math.inf]), "timestamp": now() // 10**6}
+            message += encode(RemoteWrite, timeseries=[{"labels": labels, "samples": [sample]}])
     return message
 
 
@@ -147,10 +143,9 @@ def test_offered_metrics_are_valid_open_metrics(trial: Trial) -> None:
         {"prometheus": {"all": {"listen": listener}}}, receive={"remote_write": {"listen": receiver}}
     )
 
-    message = b"".join(map(unusual_metrics, range(500)))
-    one_literal = varint(len(message)) + struct.pack("<BI", 63 << 2, len(message) - 1) + message
+    body = snappy(b"".join(map(unusual_metrics, range(500))))
     headers = {"Content-Type": "application/x-protobuf", "Content-Encoding": "snappy"}
-    expect_equal("the status", net.request(f"http://{receiver}/api/v1/write", one_literal, headers).status, 204)
+    expect_equal("the status", net.request(f"http://{receiver}/api/v1/write", body, headers).status, 204)
     wait_for("the samples", lambda: (counts := gateway.counts("prometheus/all"))[0] > 0 and counts[2] == 0)
 
     page = trial.directory / "page"

@@ -12,9 +12,8 @@ from testkit.checks import expect, wait_for
 from testkit.net import JSON_TYPE, Json, fetch, free_port
 from testkit.process import Server
 from testkit.programs import write_json
-from testkit.wire import fields
 
-from .otlp_decoding import flattened
+from .otlp_decoding import flat_resources
 from .ottl_statements import Case, all_cases, request
 from .stage import Trial, scenario
 
@@ -23,6 +22,7 @@ SIGNALS = {"logs": "log", "traces": "trace", "metrics": "metric"}
 CASES_PER_RUN = 400
 # No rule selects this resource. It is sent last, so all others have arrived when it has.
 LAST = -1
+CASE_PATH = "/resource/attributes/case"
 # The deliberate differences. Each has an expression for what `difference` reports, and is listed in
 # docs/reference/conditions.md.
 DELIBERATE = [
@@ -87,8 +87,8 @@ def results(trial: Trial, cases: list[Case], is_gateway: bool) -> dict[tuple[str
 
     def records() -> dict[tuple[str, int], dict[str, Json]]:
         bodies = ((signal, body) for signal in SIGNALS for _, body in backend.bodies(f"/v1/{signal}"))
-        groups = ((signal, flattened(group, signal)) for signal, body in bodies for group in fields(body, 1))
-        return {(signal, group["/resource.1.0/case"]): group for signal, group in groups}
+        groups = ((signal, group) for signal, body in bodies for group in flat_resources(signal, body))
+        return {(signal, group[CASE_PATH]): group for signal, group in groups}
 
     wait_for("the last records", lambda: records().keys() >= {(signal, LAST) for signal in SIGNALS}, idle_factor=4)
     return records()
@@ -111,7 +111,7 @@ def test_statements_give_the_records_of_the_collector(trial: Trial) -> None:
         theirs = results(trial, part, is_gateway=False)
         for number, case in enumerate(part):
             expected = theirs.get((case.signal, number), {})
-            unchanged = theirs[case.signal, LAST] | {"/resource.1.0/case": number}
+            unchanged = theirs[case.signal, LAST] | {CASE_PATH: number}
             changed += expected != unchanged
             if found := difference(ours.get((case.signal, number), {}), expected):
                 wrong.append(f"{' ; '.join(case.statements) or case.condition}: {found}")

@@ -4,9 +4,9 @@ import signal
 import threading
 
 from testkit.checks import expect, expect_equal, wait_equal, wait_for
+from testkit.messages import MetricFamily, encode_with_length, to_labels
 from testkit.net import HttpServer, Json, Request, Response, free_port
 from testkit.programs import Gateway, Prometheus
-from testkit.wire import blob, double, sint, text, uint, varint
 
 from .records import HOUR, SECOND, accept, gauges, now
 from .servers import VictoriaMetrics
@@ -112,12 +112,14 @@ def test_a_series_that_is_always_refused_costs_little(trial: Trial) -> None:
 
 def histogram_page() -> bytes:
     """Returns a native histogram with an exemplar, in the protobuf format that Prometheus scrapes."""
-    exemplar = blob(1, text(1, "trace_id") + text(2, "ab")) + double(2, 0.1) + blob(3, uint(1, now() // SECOND))
-    buckets = blob(12, sint(1, 0) + uint(2, 1)) + sint(13, 1)
-    native = uint(1, 1) + double(2, 0.1) + sint(5, 0) + double(6, 1e-9) + uint(7, 0) + buckets + blob(16, exemplar)
-    family = text(1, "lat_seconds") + uint(3, 4) + blob(4, blob(7, native))
-    plain = text(1, "plain") + uint(3, 1) + blob(4, blob(2, double(1, 1.0)))
-    return b"".join(varint(len(message)) + message for message in (family, plain))
+    exemplar = {"label": to_labels({"trace_id": "ab"}), "value": 0.1, "timestamp": {"seconds": now() // SECOND}}
+    native: Json = {"sample_count": 1, "sample_sum": 0.1, "schema": 0, "zero_threshold": 1e-9, "zero_count": 0}
+    native |= {"positive_span": [{"offset": 0, "length": 1}], "positive_delta": 1, "exemplars": [exemplar]}
+    families = [
+        {"name": "lat_seconds", "type": MetricFamily.HISTOGRAM, "metric": [{"histogram": native}]},
+        {"name": "plain", "type": MetricFamily.GAUGE, "metric": [{"gauge": {"value": 1}}]},
+    ]
+    return b"".join(encode_with_length(MetricFamily, **family) for family in families)
 
 
 @scenario("prometheus", since=(3, 0))

@@ -10,9 +10,8 @@ import signal
 from collections.abc import Iterator
 from pathlib import Path
 
-from testkit.backend import Backend
+from testkit.backend import Backend, Entry
 from testkit.checks import expect, expect_equal, wait_for
-from testkit.loki_push import Entry
 from testkit.net import Json, free_address
 from testkit.process import Process
 

@@ -8,10 +8,10 @@ from pathlib import Path
 
 from testkit.backend import Backend
 from testkit.checks import expect, expect_equal, wait_equal, wait_for
+from testkit.messages import PyroscopePush, decode, from_labels
 from testkit.net import HttpServer, Request, Response, free_address, free_port, request
 from testkit.process import Process, output
 from testkit.programs import Gateway
-from testkit.wire import fields, read_text
 
 from .nginx import PlainNginx
 from .stage import Trial, download, scenario, tool
@@ -51,18 +51,17 @@ def test_a_web_page_sends_through_the_proxy_of_its_own_host(trial: Trial) -> Non
     browser.stop_signal = signal.SIGTERM
     browser.start()
     names = {f"click {number}" for number in range(SPANS)}
-    wait_equal("the spans", lambda: {read_text(span.message, 5) for span in backend.records("/v1/traces")}, names)
+    wait_equal("the spans", lambda: {span.message.name for span in backend.records("/v1/traces")}, names)
     expect_equal("the problems", gateway.get("/api/v1/problems").json()["problems"], [])
 
 
 def pushed_profiles(body: bytes) -> list[tuple[dict[str, str], bytes]]:
     """Returns the public labels and the uncompressed content of each profile of a `PushRequest`."""
     found = []
-    for series in fields(body, 1):
-        labels = {read_text(pair, 1): read_text(pair, 2) for pair in fields(series, 1)}
+    for series in decode(PyroscopePush, body).series:
+        labels = from_labels(series.labels)
         labels = {name: value for name, value in labels.items() if name == "__name__" or not name.startswith("__")}
-        for sample in fields(series, 2):
-            profile = next(fields(sample, 1))
+        for profile in (sample.raw_profile for sample in series.samples):
             found.append((labels, gzip.decompress(profile) if profile.startswith(b"\x1f\x8b") else profile))
     return found
 

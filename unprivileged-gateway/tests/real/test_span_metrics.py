@@ -6,13 +6,14 @@ Both get the same spans. The gateway sends remote write, and the Collector sends
 import math
 import random
 
+from opentelemetry.proto.trace.v1.trace_pb2 import Span, Status
 from testkit.checks import Failed, expect, expect_equal, wait_for
 from testkit.net import Json, fetch, free_port
+from testkit.otlp import attributes, encode_request
 from testkit.process import Server
 from testkit.programs import Prometheus, write_json
-from testkit.wire import blob, fixed64, text, uint
 
-from .records import PROTOBUF_TYPE, SECOND, accept, attributes, now
+from .records import PROTOBUF_TYPE, SECOND, accept, now
 from .stage import Trial, scenario
 
 MS = SECOND // 1000
@@ -31,22 +32,23 @@ OWN_LABELS = {"collector_instance_id", "otel_scope_name"}
 Values = dict[frozenset[tuple[str, str]], float]
 
 
-def span(rng: random.Random, durations: dict[str, int]) -> bytes:
+def span(rng: random.Random, durations: dict[str, int]) -> Span:
     """Returns a random span, and records its duration under its ID."""
     span_id, start = rng.randbytes(8), now() - 30 * SECOND
     duration = rng.choice(DURATIONS) if rng.random() < 0.3 else int(rng.lognormvariate(17, 2))
     durations[span_id.hex()] = max(duration, 0)
-    fields = blob(1, rng.randbytes(16)) + blob(2, span_id)
+    one = Span(trace_id=rng.randbytes(16), span_id=span_id)
+    one.start_time_unix_nano, one.end_time_unix_nano = start, start + duration
     # The threshold says that the sender kept one span in four.
-    fields += text(3, rng.choice(["", "", "vendor=1", "vendor=1,ot=th:c"]))
-    fields += text(5, rng.choice(["GET /items", "SELECT 倉庫"])) + uint(6, rng.choice([0, 1, 2, 2, 3, 4, 5]))
-    fields += fixed64(7, start) + fixed64(8, start + duration)
-    fields += attributes(9, rng.choice([{}, {"http.route": "/items/{id}"}, {"region": "west", "other": "x"}]))
-    if rng.random() < 0.5:
-        fields += blob(9, text(1, "http.status_code") + blob(2, uint(3, 500)))
+    one.trace_state = rng.choice(["", "", "vendor=1", "vendor=1,ot=th:c"])
+    one.name = rng.choice(["GET /items", "SELECT 倉庫"])
+    one.kind = Span.SpanKind.ValueType(rng.choice([0, 1, 2, 2, 3, 4, 5]))
+    own: Json = rng.choice([{}, {"http.route": "/items/{id}"}, {"region": "west", "other": "x"}])
+    one.attributes.extend(attributes(own | ({"http.status_code": 500} if rng.random() < 0.5 else {})))
     if rng.random() < 0.1:
-        fields += blob(11, text(2, "exception") + attributes(3, {"exception.type": rng.choice(["Timeout", "Denied"])}))
-    return fields + blob(15, uint(3, rng.choice([0, 0, 1, 2])))
+        one.events.add(name="exception", attributes=attributes({"exception.type": rng.choice(["Timeout", "Denied"])}))
+    one.status.code = Status.StatusCode.ValueType(rng.choice([0, 0, 1, 2]))
+    return one
 
 
 def start_collector(trial: Trial, prometheus: Prometheus, connector: Json) -> Server:
@@ -98,8 +100,8 @@ def compare(trial: Trial, ours: Json, theirs: Json, unit: int) -> None:
     rng = random.Random(1)
     durations: dict[str, int] = {}
     for _ in range(REQUESTS):
-        spans = b"".join(blob(2, span(rng, durations)) for _ in range(SPANS_PER_REQUEST))
-        body = blob(1, blob(1, attributes(1, rng.choice(RESOURCES))) + blob(2, spans))
+        spans = [span(rng, durations) for _ in range(SPANS_PER_REQUEST)]
+        body = encode_request("traces", rng.choice(RESOURCES), spans)
         accept(gateway, "traces", body)
         fetch(collector.url("/v1/traces"), body, PROTOBUF_TYPE)
 

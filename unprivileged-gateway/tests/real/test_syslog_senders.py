@@ -15,9 +15,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Self
 
-from testkit.backend import Backend
+from testkit.backend import Backend, Entry
 from testkit.checks import Failed, expect, expect_equal, wait_for
-from testkit.loki_push import Entry
 from testkit.net import Json, free_port
 from testkit.process import Server, certificate, output
 from testkit.programs import Gateway

@@ -14,11 +14,10 @@ from functools import partial
 from pathlib import Path
 
 from testkit.checks import expect_equal, wait_equal
-from testkit.loki_push import snappy, timestamp
-from testkit.net import request
+from testkit.messages import LokiPush, encode, snappy, timestamp
+from testkit.net import Json, request
 from testkit.process import cpu_seconds
 from testkit.programs import Gateway
-from testkit.wire import blob, text
 
 from .records import Line, accept, logs
 from .servers import MEASURED, Loki, UnlimitedLoki
@@ -49,7 +48,7 @@ class Alloy:
 
     def __init__(self, loki: Loki) -> None:
         self.loki = loki
-        self.batch: dict[int, list[bytes]] = {}
+        self.batch: dict[int, list[Json]] = {}
         self.bytes, self.since = 0, time.monotonic()
 
     def add(self, program: int, lines: list[Line]) -> None:
@@ -57,7 +56,7 @@ class Alloy:
             resources = {"service.name": f"shop-{program}"}
             fields = {"body": record.body, "severity": "INFO", "attributes": record.attributes, "resources": resources}
             wrapped = json.dumps(fields, separators=(",", ":"))
-            self.batch.setdefault(program, []).append(blob(2, blob(1, timestamp(record.at)) + text(2, wrapped)))
+            self.batch.setdefault(program, []).append({"timestamp": timestamp(record.at), "line": wrapped})
             self.bytes += len(wrapped)
             if self.bytes >= 1 << 20:
                 self.push()
@@ -67,12 +66,12 @@ class Alloy:
     def push(self) -> None:
         if not self.batch:
             return
-        streams = (
-            blob(1, text(1, f'{{exporter="OTLP", job="shop-{program}", level="INFO"}}') + b"".join(entries))
+        streams = [
+            {"labels": f'{{exporter="OTLP", job="shop-{program}", level="INFO"}}', "entries": entries}
             for program, entries in self.batch.items()
-        )
+        ]
         headers = {"Content-Type": "application/x-protobuf", "X-Scope-OrgID": MEASURED}
-        response = request(self.loki.push_url(), snappy(b"".join(streams)), headers)
+        response = request(self.loki.push_url(), snappy(encode(LokiPush, streams=streams)), headers)
         expect_equal(f"the status of the push ({response.text()[:200]})", response.status, 204)
         self.batch, self.bytes, self.since = {}, 0, time.monotonic()
 

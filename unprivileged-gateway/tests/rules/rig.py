@@ -9,9 +9,9 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from urllib.parse import urlencode
 
-from testkit import wire
 from testkit.backend import TENANT_HEADER, Backend
 from testkit.checks import expect_equal
+from testkit.messages import RemoteWrite, encode, snappy, to_labels
 from testkit.net import JSON_TYPE, Json, Request, Response, fetch, free_address, request
 from testkit.programs import Gateway, Probe
 
@@ -107,17 +107,11 @@ class Rig(Backend):
         self.post("loki", "/loki/api/v1/push", json.dumps(body).encode(), JSON_TYPE)
 
     def write(self, labels: Labels, exemplar: Labels) -> None:
-        def encoded(pairs: Labels) -> bytes:
-            return b"".join(wire.blob(1, wire.text(1, name) + wire.text(2, pairs[name])) for name in sorted(pairs))
-
-        now_ms = time.time_ns() // 1_000_000
-        series = encoded(labels) + wire.blob(2, wire.double(1, 1) + wire.uint(2, now_ms))
-        series += wire.blob(3, encoded(exemplar) + wire.double(2, 1) + wire.uint(3, now_ms)) if exemplar else b""
-        message = wire.blob(1, series)
-        # This snappy block is one literal, whose length follows its tag in two bytes.
-        body = wire.varint(len(message)) + b"\xf4" + (len(message) - 1).to_bytes(2, "little") + message
+        sample = {"value": 1, "timestamp": time.time_ns() // 1_000_000}
+        exemplars = [{"labels": to_labels(exemplar), **sample}] if exemplar else []
+        series = {"labels": to_labels(labels), "samples": [sample], "exemplars": exemplars}
         headers = {"Content-Type": "application/x-protobuf", "Content-Encoding": "snappy"}
-        self.post("write", "/api/v1/write", body, headers)
+        self.post("write", "/api/v1/write", snappy(encode(RemoteWrite, timeseries=[series])), headers)
 
     def syslog(self, message: str, data: str = "-") -> None:
         host, _, port = self.addresses["syslog"].partition(":")

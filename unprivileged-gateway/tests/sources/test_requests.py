@@ -7,7 +7,6 @@ import pytest
 from testkit.backend import TENANT_HEADER, Backend
 from testkit.net import JSON_TYPE, Response, request
 from testkit.programs import Gateway
-from testkit.wire import blob, text
 
 FILES = '"files": [["a", "{receive: {otlp: {}}, local_view: {}, storage: {path: data, max: 128MiB}}"]]'
 
@@ -64,6 +63,7 @@ def test_a_header_is_accepted_or_named(gateway: Gateway, name: str, value: str, 
 
 
 def test_millions_of_empty_records_are_refused(gateway: Gateway) -> None:
-    resource = blob(1, text(1, "service.name") + blob(2, text(1, "shop")))
-    body = blob(1, blob(1, resource) + blob(2, blob(2, b"") * (2 << 20)))
+    # Protobuf's classes would need hundreds of megabytes for these records, so this spells out the keys and lengths.
+    resource = b"\x0a\x18\x0a\x16\x0a\x0cservice.name\x12\x06\x0a\x04shop"
+    body = b"\x0a\x9f\x80\x80\x02" + resource + b"\x12\x80\x80\x80\x02" + b"\x12\x00" * (2 << 20)
     assert request(f"{gateway.otlp_url}/v1/logs", body, {"Content-Type": "application/x-protobuf"}).status == 413

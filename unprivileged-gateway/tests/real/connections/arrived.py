@@ -1,76 +1,77 @@
 """Turns everything that a backend has got into flat records.
 
-A field of OTLP that has no name here is kept under its number. Only what depends on the moment is left out: times after
-the start of the test, and two values about each scrape. Attributes have no order. Of remote write, only the tenant, the
-labels and the values are read.
+Only what depends on the moment is left out: times after the start of the test, and two values about each scrape.
+Attributes have no order. Of remote write, only the tenant, the labels and the values are read.
 """
 
-import struct
 from collections.abc import Iterator
 from functools import cache
 
-from testkit.backend import FIELD_NUMBER_MAX, Backend
+from google.protobuf.message import Message
+from testkit.backend import Backend, Push, read_push
 from testkit.net import Json
-from testkit.wire import fields, read_text, read_varint
+from testkit.otlp import as_json, fields
 
 from .chain import Record
 from .inputs import PAST
 
-# Each field has a name and a type, which may be another message of this table.
-TIMES = {2: "start time", 3: "@time time"}
-MESSAGES = {
-    "resource": {1: "resource pairs"},
-    "scope": {1: "scope/name text", 2: "scope/version text", 3: "scope/attribute pairs"},
-    "logs": {1: "@time time", 3: "@severity text", 5: "@line any", 6: "attribute pairs", 11: "@observed time"},
-    "traces": {3: "@state text", 5: "@name text", 9: "attribute pairs"},
-    "metrics": {1: "@name text", 3: "@unit text", 5: "- gauge", 7: "- sum", 9: "- histogram", 12: "metadata pairs"},
-    "gauge": {1: "- point"},
-    "sum": {1: "- point"},
-    "histogram": {1: "- buckets"},
-    "point": TIMES | {4: "@value double", 6: "@value integer", 7: "attribute pairs"},
-    "buckets": TIMES | {9: "attribute pairs"},
+# A field of OTLP has the key `MESSAGE/FIELD`, unless it has another one here.
+TIMES = {"start_time_unix_nano": "start", "time_unix_nano": "@time"}
+KEYS = {
+    "resource": {"attributes": "resource"},
+    "scope": {"attributes": "scope/attribute"},
+    "logs": TIMES | {"severity_text": "@severity", "body": "@line", "observed_time_unix_nano": "@observed"},
+    "traces": {"trace_state": "@state", "name": "@name"},
+    "metrics": {"name": "@name", "unit": "@unit", "metadata": "metadata"},
+    "point": TIMES | {"as_double": "@value", "as_int": "@value"},
+    "buckets": TIMES,
 }
+# The messages in these fields are flattened too, and have these names.
+INNER = {"metrics/gauge": "gauge", "metrics/sum": "sum", "metrics/histogram": "histogram"}
+INNER |= {"gauge/data_points": "point", "sum/data_points": "point", "histogram/data_points": "buckets"}
 MOMENTARY = ("scrape_duration_seconds", "scrape_series_added")
 
 
-def scalar(kind: str, value: bytes) -> Json:
-    if kind == "any":
-        number = next(fields(value, 3), None)
-        return read_varint(number, 0)[0] if number else read_text(value, 1) or f"encoded {value.hex()}"
-    if kind in ("time", "integer", "double"):
-        found = struct.unpack("<d" if kind == "double" else "<q", value)[0]
-        return "now" if kind == "time" and found > PAST else found
-    return value.decode() if kind == "text" else value.hex()
+def scalar(value: Message) -> Json:
+    return value.int_value if value.HasField("int_value") else value.string_value or f"encoded {value}"
 
 
-@cache
-def flatten(message: bytes, name: str) -> list[Record]:
+def flatten(message: Message, name: str) -> list[Record]:
     """Returns one record, or one for each point of a metric."""
     own: Record = {}
     inner: list[Record] = []
-    for number in range(1, FIELD_NUMBER_MAX + 1):
-        key, kind = MESSAGES[name].get(number, f"{name}/{number} bytes").split()
-        for value in (value for value in fields(message, number) if value.strip(b"\0")):
-            if kind in MESSAGES:
-                inner += flatten(value, kind)
-                continue
-            full = f"{key}/{read_text(value, 1)}" if kind == "pairs" else key
-            found = scalar("any", next(fields(value, 2), b"")) if kind == "pairs" else scalar(kind, value)
-            own[full] = [own[full], found] if full in own else found
+    for field, value in fields(message).items():
+        key = KEYS.get(name, {}).get(field, "attribute" if field == "attributes" else f"{name}/{field}")
+        if key in INNER:
+            for part in value if isinstance(value, list) else [value]:
+                inner += flatten(part, INNER[key])
+        elif field in ("attributes", "metadata"):
+            for full, found in ((f"{key}/{pair.key}", scalar(pair.value)) for pair in value):
+                own[full] = [own[full], found] if full in own else found
+        elif key in ("start", "@time", "@observed") and value > PAST:
+            own[key] = "now"
+        else:
+            own[key] = scalar(value) if field == "body" else as_json(value)
     return [own | one for one in inner or [{}]]
 
 
+@cache
+def otlp_records(push: Push) -> list[Record]:
+    signal, found = push.path.removeprefix("/v1/"), []
+    for record in push.records():
+        around = flatten(record.resource, "resource")[0] | flatten(record.scope, "scope")[0]
+        around |= {"@signal": signal, "@tenant": around.pop("resource/relayed.tenant", record.tenant)}
+        found += [around | one for one in flatten(record.message, signal)]
+    return found
+
+
 def arrived(backend: Backend) -> Iterator[Record]:
-    for path in {push.path for push in list(backend.pushes)}:
-        if path == "/push":
-            for tenant, entry in backend.entries_at(path):
-                own = {"@tenant": tenant, "@line": entry.text, "@time": "now" if entry.time > PAST else entry.time}
+    for push in list(backend.pushes):
+        if push.path == "/push":
+            for entry in read_push(push.body):
+                own = {"@tenant": push.tenant, "@line": entry.text, "@time": "now" if entry.time > PAST else entry.time}
                 yield entry.labels | own | {f"metadata/{key}": value for key, value in entry.metadata.items()}
-        elif path == "/write":
-            yield from (one.labels | {"@tenant": one.tenant, "@value": one.value} for one in backend.series(path))
+        elif push.path == "/write":
+            yield from (one.labels | {"@tenant": one.tenant, "@value": one.value} for one in push.series())
         else:
-            for record in backend.records(path):
-                signal = path.removeprefix("/v1/")
-                around = flatten(record.resource, "resource")[0] | flatten(record.scope, "scope")[0]
-                around |= {"@signal": signal, "@tenant": around.pop("resource/relayed.tenant", record.tenant)}
-                yield from (around | one for one in flatten(record.message, signal))
+            yield from map(dict, otlp_records(push))

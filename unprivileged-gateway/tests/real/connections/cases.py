@@ -106,7 +106,7 @@ def pipelines(s: Syntax) -> Iterator[Chain]:
         if first.kind != second.kind or first.settings != second.settings:
             yield [s.otlp(), first, second, s.otlphttp()]
     yield [s.otlp(), replace(s.k8sattributes(2), reported=(EXTRACTED,)), *series]
-    counts = replace(s.spanmetrics(), reported=(*s.spanmetrics().reported, Reported("exemplars", "point/5")))
+    counts = replace(s.spanmetrics(), reported=(*s.spanmetrics().reported, Reported("exemplars", "point/exemplars")))
     yield from ([s.otlp(), counts, *end] for end in ends[:2])
     for source in [s.filelog("pods"), s.filelog("files")] + [s.prometheus()] * (not is_alloy):
         yield from ([source, s.batch(), *end] for end in ends[:3])

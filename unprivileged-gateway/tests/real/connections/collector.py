@@ -17,11 +17,11 @@ CONTEXTS = {"log": "log", "metric": "datapoint", "trace": "span"}
 HTTP = {"endpoint": "http://@backend@", "headers": TENANT}
 RECORDER = ("exporter.otlphttp", HTTP)
 # The two hashes decide differently on the traces whose IDs begin like this, and alike on the others.
-DISPUTED = '"traces/1": "(0548|2c4a|8b20|8fa7|a343|b61c|d3d7|f05a)'
+DISPUTED = '"traces/trace_id": "(0548|2c4a|8b20|8fa7|a343|b61c|d3d7|f05a)'
 REPORTED = {
     "receiver.filelog": (
         Reported("no scope and no observed time", "scope/.*|@observed"),
-        Reported("or as its severity in OTLP", "@severity|logs/2", "level=warn"),
+        Reported("or as its severity in OTLP", "@severity|logs/severity_number", "level=warn"),
         Reported("the time of reading", "@time", "main.log"),
         Reported("`log.file.path` moves to the resource", r"(attribute|resource)/(log\..*|logtag)"),
         Reported("`service.name` and `host.name`", r"resource/(service|host|k8s\.node)\.name"),
@@ -30,7 +30,7 @@ REPORTED = {
         Reported("another scope", "scope/.*|otel_scope_.*"),
         Reported("no `server.port` and `url.scheme`", "resource/(server.port|url.scheme)"),
         Reported("no `target_info`", ".*", '"target_info"'),
-        Reported("no description and unit", "metrics/2|@unit", '"(up|scrape_.*)"'),
+        Reported("no description and unit", "metrics/description|@unit", '"(up|scrape_.*)"'),
     ),
     "processor.probabilistic_sampler": (
         Reported("traces are sampled by a different hash of their ID", ".*", DISPUTED),

@@ -13,12 +13,13 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from google.protobuf.message import Message
 from testkit.checks import expect_equal
 from testkit.net import JSON_TYPE, Json, fetch, request
+from testkit.otlp import CUMULATIVE, attributes, counter, encode_request, gauge, point
 from testkit.process import output
-from testkit.wire import blob, double, fixed64, text, uint
 
-from ..records import PROTOBUF_TYPE, SECOND, Line, Span, attributes
+from ..records import PROTOBUF_TYPE, SECOND, Line, Span
 
 Values = Mapping[str, str]
 
@@ -137,15 +138,15 @@ def push(values: Values) -> None:
     expect_equal("the status of a push", request(url, body, JSON_TYPE).status, 204)
 
 
-def otlp_record(signal: str, pod: Pod, at: int) -> bytes:
+def otlp_record(signal: str, pod: Pod, at: int) -> Message:
     trace = hashlib.sha256(f"{pod.name}{at}".encode()).digest()[:16]
     own = {"who": f"c{at}", "secret1": "a", "secret2": "b", "pay.method": "card"} if at else {}
     if signal == "logs":
-        return Line(LINES[at % len(LINES)], PAST, own, trace, b"spanspan").encode()
+        return Line(LINES[at % len(LINES)], PAST, own, trace, b"spanspan").message()
     if signal == "traces":
-        return Span("pay", trace, b"spanspan", PAST).encode() + attributes(9, own) + blob(15, uint(3, 1 + at % 2))
-    point = blob(1, fixed64(2, PAST - SECOND) + fixed64(3, PAST) + double(4, at + 0.5) + attributes(7, own))
-    return text(1, f"tills.n{at}") + (blob(7, point + uint(2, 2) + uint(3, 1)) if at % 2 else blob(5, point))
+        return Span("pay", trace, b"spanspan", PAST).message(attributes=attributes(own), status={"code": 1 + at % 2})
+    name, sample = f"tills.n{at}", point(at + 0.5, PAST, PAST - SECOND, own)
+    return counter(name, CUMULATIVE, sample) if at % 2 else gauge(name, sample)
 
 
 def otlp(values: Values, has_instance: bool = True) -> None:
@@ -155,9 +156,8 @@ def otlp(values: Values, has_instance: bool = True) -> None:
             resource = {"service.name": pod.name, "k8s.pod.uid": pod.uid}
             resource |= {"service.namespace": "store"} if pod.labels else {}
             resource |= {"service.instance.id": "one"} if has_instance else {}
-            records = b"".join(blob(2, otlp_record(signal, pod, at)) for at in range(6))
-            scope = blob(1, text(1, "till") + text(2, "1.2"))
-            body += blob(1, blob(1, attributes(1, resource)) + blob(2, scope + records))
+            records = [otlp_record(signal, pod, at) for at in range(6)]
+            body += encode_request(signal, resource, records, {"name": "till", "version": "1.2"})
         fetch(f"http://127.0.0.1:{values['port']}/v1/{signal}", body, PROTOBUF_TYPE)
 
 

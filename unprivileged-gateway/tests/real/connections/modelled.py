@@ -247,7 +247,7 @@ def take_identity(resource: Record) -> Record:
 
 def to_entry(record: Record) -> Record:
     """otelcol/exporter/loki/, and pkg/translator/loki/encode.go of the Collector's contrib 0.147.0, without hints."""
-    line = {"body": record["@line"], "traceid": record["logs/9"], "spanid": record["logs/10"]}
+    line = {"body": record["@line"], "traceid": record["logs/trace_id"], "spanid": record["logs/span_id"]}
     line |= {"severity": record["@severity"], "attributes": below(record, "attribute")}
     line |= {"resources": below(record, "resource"), "instrumentation_scope": below(record, "scope")}
     text = json.dumps({key: value for key, value in line.items() if value}, separators=(",", ":"), ensure_ascii=False)
@@ -260,7 +260,7 @@ def to_series(points: list[Record], id: str) -> list[Record]:
     series = []
     for point in points:
         identity = take_identity(resource := below(point, "resource"))
-        name = point["@name"].replace(".", "_") + ("_total" if "sum/3" in point else "")
+        name = point["@name"].replace(".", "_") + ("_total" if "sum/is_monotonic" in point else "")
         labels = identity | {f"otel_scope_{key}": value for key, value in below(point, "scope").items()}
         labels |= as_labels(below(point, "attribute"))
         series.append(labels | {"__name__": name, "@value": float(point.get("@value", 0))})

@@ -3,8 +3,8 @@
 from dataclasses import replace
 from pathlib import Path
 
+from testkit.messages import MetricFamily, encode_with_length, to_labels
 from testkit.net import Json
-from testkit.wire import blob, double, text, uint, varint
 
 from .case import Case, response, scraping, serve
 
@@ -27,9 +27,9 @@ PROTOBUF = (
 
 def with_start_time() -> bytes:
     """Returns a counter with UTF-8 names and a start time, in protobuf."""
-    counter = blob(1, text(1, "peer.name") + text(2, "Köln")) + blob(3, double(1, 3) + blob(3, uint(1, 1_700_000_000)))
-    family = text(1, "http.größe_total") + uint(3, 0) + blob(4, counter)
-    return varint(len(family)) + family
+    counter = {"value": 3, "created_timestamp": {"seconds": 1_700_000_000}}
+    metric = {"label": to_labels({"peer.name": "Köln"}), "counter": counter}
+    return encode_with_length(MetricFamily, name="http.größe_total", type=MetricFamily.COUNTER, metric=[metric])
 
 
 def page(name: str, content: str, is_up: bool = True, **settings: Json) -> Case:
