@@ -2,8 +2,8 @@
 # `make images` runs the Dockerfile's steps without Docker or a registry, and starts the images. It needs root.
 #
 # The two base images are replaced by stand-ins with the same names, built from Debian 13 and this machine's Rust. The
-# programs are not optimised, so the images are only for testing. The real base images are not tested; `test_packaging.py` checks
-# what the programs need from them.
+# programs are not optimised, so the images are only for testing. The real base images are not tested;
+# `test_packaging.py` checks what the programs need from them.
 set -euo pipefail
 ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/lib.sh"

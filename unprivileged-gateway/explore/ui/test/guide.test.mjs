@@ -1,4 +1,4 @@
-// Parses the LogQL and TraceQL queries in the docs with Grafana's grammars. helm/monitoring/test_monitoring.py checks PromQL.
+// Parses the LogQL and TraceQL queries in the docs with Grafana's grammars. The tests in helm/monitoring check PromQL.
 import assert from 'node:assert/strict';
 import { readFile, readdir } from 'node:fs/promises';
 import path from 'node:path';
