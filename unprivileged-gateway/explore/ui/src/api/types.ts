@@ -1420,10 +1420,7 @@ export interface NodeHealth {
   /** The services that have an open incident. */
   incidents: string[];
   outages: Outage[];
-  /** The most urgent problem. */
-  problem: NodeProblem | null;
-  /** It is null from a version that has no list of problems. */
-  problems: ProblemList | null;
+  problems: ProblemList;
   refused: { [k: string]: number };
   targets: TargetCounts;
 }
