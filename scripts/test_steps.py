@@ -32,17 +32,12 @@ CASES = {
 }
 
 
-@pytest.fixture(autouse=True)
-def outside_a_step(monkeypatch):
-    monkeypatch.delenv("JUNIT", raising=False)
-
-
 @pytest.mark.parametrize(("command", "code", "closing_line"), CASES.values(), ids=CASES)
 def test_the_summary(command, code, closing_line):
     with TemporaryDirectory() as directory:
         Path(directory, "skips.toml").write_text('[[skip]]\nreason = "why"\nnames = ["known"]\n')
         script = """
-            ROOT=$0 CARGO_TARGET_DIR=$1
+            ROOT=$0 CARGO_TARGET_DIR=$1 JUNIT=
             . "$ROOT/scripts/lib.sh" && . "$ROOT/scripts/steps.sh"
             begin_steps trial; step first eval "$2"; step second true
             end_steps && python3 -B "$ROOT/scripts/summary.py" --allowed-skips "$1/skips.toml" "$RESULTS"
@@ -54,7 +49,7 @@ def test_the_summary(command, code, closing_line):
 def test_a_step_has_passed_only_on_its_own_tree():
     script = """
         set -o pipefail
-        ROOT=$0 CARGO_TARGET_DIR=$PWD/target
+        ROOT=$0 CARGO_TARGET_DIR=$PWD/target JUNIT=
         . "$ROOT/scripts/lib.sh" && . "$ROOT/scripts/steps.sh"
         commit() { git -c user.name=test -c user.email=test@example.com commit -q --no-gpg-sign --allow-empty -m test; }
         list() { echo "$1:" $(for name in good bad skipped killed; do has_passed $name && echo $name; done); }

@@ -36,7 +36,8 @@ struct FakeProbe(UnixListener);
 
 impl FakeProbe {
     fn greet(&self) -> Container {
-        let hello = Hello { version: VERSION, start: [7; 16], host: "e2e".into(), cpus: 2, ..Hello::default() };
+        let hello =
+            Hello { version: VERSION, start: [7; 16], host: "e2e".into(), cpus: 2, can_keep: true, ..Hello::default() };
         let hello = Message::Hello(hello);
         // On a busy machine the gateway may already have closed its first connections.
         let stream = eventually("a connection of the gateway", TIMEOUT, || {

@@ -36,7 +36,15 @@ impl FakeProbe {
     pub(crate) fn greet(&self) -> FakeConnection {
         let (mut stream, _) = self.0.accept().expect("accept the gateway's connection");
         stream.set_read_timeout(Some(TIMEOUT)).expect("set the read timeout");
-        let hello = Hello { version: VERSION, start: [7; 16], host: "e2e".into(), cpus: 2, hz: 97, ..Hello::default() };
+        let hello = Hello {
+            version: VERSION,
+            start: [7; 16],
+            host: "e2e".into(),
+            cpus: 2,
+            hz: 97,
+            can_keep: true,
+            ..Hello::default()
+        };
         ipc::write_frame(&mut stream, 0, &Message::Hello(hello), b"").expect("send a frame to the gateway");
         let mut connection = FakeConnection { stream, holds: 0 };
         for _ in StreamId::ALL {

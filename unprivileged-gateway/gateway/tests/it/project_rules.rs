@@ -37,26 +37,45 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize().expect("the workspace is two directories up")
 }
 
-/// Returns the names of all crates that `package` depends on, without build and dev dependencies.
-fn tree(package: &str) -> BTreeSet<String> {
+/// Returns the first word of each line that `cargo tree` prints. It omits build and dev dependencies.
+fn cargo_tree(arguments: &str) -> Vec<String> {
     let out = Command::new(env!("CARGO"))
         .current_dir(root())
-        .args(["tree", "--locked", "--offline", "-p", package, "-e", "normal", "--prefix", "none", "--format", "{p}"])
+        .args(["tree", "--locked", "--offline", "-e", "normal", "--format", "{p}"])
+        .args(arguments.split(' '))
         .output()
         .expect("cargo runs");
-    assert!(out.status.success(), "cargo tree -p {package}: {}", String::from_utf8_lossy(&out.stderr));
+    assert!(out.status.success(), "cargo tree {arguments}: {}", String::from_utf8_lossy(&out.stderr));
     String::from_utf8_lossy(&out.stdout).lines().filter_map(|l| l.split(' ').next()).map(str::to_owned).collect()
+}
+
+/// Returns the names of all crates that `package` depends on.
+fn tree(package: &str) -> BTreeSet<String> {
+    cargo_tree(&format!("--prefix none -p {package}")).into_iter().collect()
+}
+
+/// Returns each crate of the workspace with each of its direct dependencies.
+fn uses() -> Vec<(String, String)> {
+    let mut pairs = Vec::new();
+    let mut package = String::new();
+    for line in cargo_tree("--workspace --depth 1 --prefix depth --no-dedupe") {
+        match line.split_at_checked(1) {
+            Some(("0", name)) => package = name.to_owned(),
+            Some((_, name)) => pairs.push((package.clone(), name.to_owned())),
+            None => {}
+        }
+    }
+    assert!(pairs.contains(&("store".to_owned(), "wal".to_owned())), "cargo's output has changed");
+    pairs
 }
 
 #[test]
 fn pure_crates_do_not_depend_on_runtime_network_or_clock_crates() {
     const FORBIDDEN: [&str; 11] =
         ["tokio", "hyper", "h2", "tonic", "reqwest", "axum", "rustls", "kube", "k8s-openapi", "chrono", "quinn"];
-    for package in LAYERS[FIRST_PURE_LAYER..].concat().into_iter().chain(["convert"]) {
-        let found = tree(package);
-        let forbidden: Vec<_> = FORBIDDEN.iter().filter(|name| found.contains(**name)).collect();
-        assert!(forbidden.is_empty(), "{package} must not depend on {forbidden:?}");
-    }
+    let found = tree(&format!("convert -p {}", LAYERS[FIRST_PURE_LAYER..].concat().join(" -p ")));
+    let forbidden: Vec<_> = FORBIDDEN.iter().filter(|name| found.contains(**name)).collect();
+    assert!(forbidden.is_empty(), "a pure crate depends on {forbidden:?}; `cargo tree --invert` shows which one");
 
     // These crates need the calendar and the time zones of jiff.
     let sources = ["formats", "rules"].map(|directory| root().join("unprivileged-gateway").join(directory));
@@ -76,12 +95,10 @@ fn every_crate_of_the_gateway_has_a_layer() {
 
 #[test]
 fn a_crate_uses_only_lower_layers() {
-    for (depth, layer) in LAYERS.iter().enumerate() {
-        for package in *layer {
-            let found = tree(package);
-            let mut forbidden = LAYERS[..=depth].concat();
-            forbidden.retain(|other| other != package && found.contains(*other));
-            assert!(forbidden.is_empty(), "{package} must not depend on {forbidden:?}");
+    let depth = |name: &str| LAYERS.iter().position(|layer| layer.contains(&name));
+    for (package, dependency) in uses() {
+        if let (Some(own), Some(other)) = (depth(&package), depth(&dependency)) {
+            assert!(other > own, "{package} must not depend on {dependency}");
         }
     }
 }
@@ -98,12 +115,11 @@ fn directory_of<'a>(package: &str, manifest: &'a str) -> Option<(&'a str, usize)
 fn a_directory_uses_only_lower_layers() {
     let manifest = std::fs::read_to_string(root().join("Cargo.toml")).expect("the workspace has a manifest");
     // The program itself may use everything, and the last layer is shared with the probe.
-    for package in LAYERS[1..LAYERS.len() - 1].concat() {
-        let (own, own_depth) = directory_of(package, &manifest).expect("the manifest lists every library");
-        for dependency in tree(package) {
-            let Some((other, depth)) = directory_of(&dependency, &manifest) else { continue };
-            assert!(other == own || depth > own_depth, "{package} in {own}/ must not use {dependency} in {other}/");
-        }
+    let libraries = LAYERS[1..LAYERS.len() - 1].concat();
+    for (package, dependency) in uses().into_iter().filter(|(package, _)| libraries.contains(&package.as_str())) {
+        let (own, own_depth) = directory_of(&package, &manifest).expect("the manifest lists every library");
+        let Some((other, depth)) = directory_of(&dependency, &manifest) else { continue };
+        assert!(other == own || depth > own_depth, "{package} in {own}/ must not use {dependency} in {other}/");
     }
 }
 
@@ -215,7 +231,9 @@ fn a_kind_of_destination_is_named_only_in_its_own_files() {
     /// These may name every kind: the two tables, the converter, and the sharing of the memory limit.
     const ANY_KIND: [&str; 4] =
         ["config/src/destination_kind/mod.rs", "deliver/src/kinds/mod.rs", "/convert/", "config/src/memory.rs"];
-    const FURTHER: [(&str, &str); 2] = [("edge", "peers/src/edge/send/"), ("prometheus", "receive/src/offer.rs")];
+    /// Two kinds are served by other crates, and `gateway test` shows what the relabelling of remote write does.
+    const FURTHER: [(&str, &str); 3] =
+        [("edge", "peers/src/edge/send/"), ("remote_write", "commands/test/"), ("prometheus", "receive/src/offer.rs")];
     let mut files = Vec::new();
     sources(&root().join("unprivileged-gateway"), "rs", &mut files);
 

@@ -63,9 +63,9 @@ async fn a_request_that_could_be_read_in_two_ways_is_refused_with_the_cause() {
 }
 
 #[tokio::test]
-async fn the_requests_of_earlier_clients_are_accepted() {
+async fn repeated_empty_and_underscore_parameters_are_accepted() {
     let admin = fixture().await;
-    for request in ["logs?from_ms=2&from_ms=1&to_ms=5&to_ms=", "profile?wait_ms=60000&baseline=1&limit=1&_=7"] {
+    for request in ["logs?from_ms=2&from_ms=1&to_ms=5&to_ms=", "profile?wait_ms=60000&baseline=1&_=7"] {
         assert_eq!(admin.get(&format!("/api/v1/{request}")).await.status, 200, "{request}");
     }
 }

@@ -246,12 +246,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn another_node_gets_the_filters_as_every_version_spells_them() {
+    fn another_node_gets_the_filters_in_one_spelling() {
         let query = "q=a%20b+c%C3%A9%zz&label.a=1&label.b=2&level=warn,error&context=true&_=1&held=1&unknown=";
         let parameters = SearchLogsParameters::decode(query, Caller::ReadingClient).unwrap();
         assert_eq!(parameters.filter.q, "a b cé%zz");
         assert_eq!(parameters.encode(), "context=1&q=a+b+c%C3%A9%25zz&level=warn%2Cerror&label.a=1&label.b=2");
-        assert_eq!(ForgetParameters { scope: None, if_known: true }.encode(), "if_known=true");
+        assert_eq!(ForgetParameters { scope: None, if_known: true }.encode(), "if_known=1");
     }
 
     #[test]

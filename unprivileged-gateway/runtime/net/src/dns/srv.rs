@@ -6,7 +6,7 @@ use super::error::{ResolveError, SrvError};
 use hickory_resolver::config::{ResolveHosts, ResolverConfig, ResolverOpts};
 use hickory_resolver::net::NetError;
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
-use hickory_resolver::proto::rr::{RData, Record};
+use hickory_resolver::proto::rr::{Name, RData, Record};
 use hickory_resolver::{Resolver, system_conf};
 
 pub(super) async fn lookup(name: &str) -> Result<Vec<(String, u16)>, ResolveError> {
@@ -22,6 +22,8 @@ pub(super) async fn search(
     servers: ResolverConfig,
     mut options: ResolverOpts,
 ) -> Result<Vec<(String, u16)>, SrvError> {
+    // Unlike the default conversion, this accepts an underscore within a label.
+    let name = Name::from_str_relaxed(name).map_err(|error| SrvError::Failed { why: error.to_string() })?;
     options.use_hosts_file = ResolveHosts::Never;
     let (domain, search, servers) = servers.into_parts();
 
@@ -31,7 +33,7 @@ pub(super) async fn search(
     for server in servers.iter().cycle().take(servers.len() * options.attempts.max(1)) {
         let config = ResolverConfig::from_parts(domain.clone(), search.clone(), vec![server.clone()]);
         let builder = Resolver::builder_with_config(config, TokioRuntimeProvider::default());
-        let lookup = async { builder.with_options(options.clone()).build()?.srv_lookup(name).await };
+        let lookup = async { builder.with_options(options.clone()).build()?.srv_lookup(name.clone()).await };
         match tokio::time::timeout(options.timeout, lookup).await.unwrap_or(Err(NetError::Timeout)) {
             Ok(found) => return Ok(found.answers().iter().filter_map(host_and_port).collect()),
             Err(error) if error.is_no_records_found() => return Err(SrvError::NoRecord),

@@ -290,7 +290,7 @@ mod tests {
         let document = delta(Some(&before), &now).document(usize::MAX).expect("writing to a Vec cannot fail");
         let expected = "\
 n1, version 0.1.0, up 1 min 32 s; 1.0 MiB of 8.0 GiB on disk; ready
-No problems
+No problems.
 
 SIGNAL       IN/S  REFUSED/S  DROPPED/S     SIZE  FULL
 logs         1000         10        100  2.0 KiB  13 %
