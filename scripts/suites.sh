@@ -61,7 +61,9 @@ build_tests() {
 nextest() {
     local report=$ROOT/target/nextest/$1/junit.xml code=0
     rm -f "$report"
-    cargo nextest run --locked --workspace --cargo-profile "$TEST_PROFILE" --tests --profile "$@" || code=$?
+    # By default, nextest starts a copy of itself for each test, in order to handle Ctrl-Z better.
+    NEXTEST_DOUBLE_SPAWN=0 cargo nextest run --locked --workspace --cargo-profile "$TEST_PROFILE" --tests \
+        --profile "$@" || code=$?
     cp "$report" "$JUNIT" && return "$code"
 }
 
