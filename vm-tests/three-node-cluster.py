@@ -25,18 +25,18 @@ def owned(machine):
 with subtest("three members find each other, and each target has one owner"):
     for machine in machines:
         sees(machine, ["one", "two", "three"])
-    assert sum(owned(machine) for machine in machines) == 30
+    retry(lambda _: sum(owned(machine) for machine in machines) == 30)
 
 with subtest("a partitioned member continues alone, and the others take over its targets"):
     three.block()
     sees(three, ["three"])
     for machine in (one, two):
         sees(machine, ["one", "two"])
-    assert owned(three) == 30
-    assert owned(one) + owned(two) == 30
+    retry(lambda _: owned(three) == 30)
+    retry(lambda _: owned(one) + owned(two) == 30)
 
 with subtest("the member rejoins when the partition ends"):
     three.unblock()
     for machine in machines:
         sees(machine, ["one", "two", "three"])
-    assert sum(owned(machine) for machine in machines) == 30
+    retry(lambda _: sum(owned(machine) for machine in machines) == 30)

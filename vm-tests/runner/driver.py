@@ -1,7 +1,7 @@
 """Runs the script of a NixOS test against Debian guests under qemu.
 
-As under NixOS's own driver, a script gets one global per node, `start_all` and `subtest`, and each guest has a root
-shell on its first virtual console. Only the functions that these scripts use are implemented. Without KVM, a guest is
+As under NixOS's own driver, a script gets one global per node, `start_all`, `retry` and `subtest`, and each guest
+has a root shell on its first virtual console. Only the functions that these scripts use are implemented. Without KVM, a guest is
 about ten times slower than its host, so no script measures time.
 """
 
@@ -263,6 +263,16 @@ class Cable:
                         self.hub.sendto(frame, socket.MSG_DONTWAIT, interface)
 
 
+def retry(condition):
+    """Waits until the condition holds. Its argument says whether this is the last attempt."""
+    deadline = time.monotonic() + TIMEOUT.total_seconds()
+    while time.monotonic() < deadline:
+        if condition(False):
+            return
+        time.sleep(1)
+    assert condition(True), "the condition did not hold in time"
+
+
 def run_scenario(script, machines):
     """Runs a script and returns the names of its subtests. Raises an exception at the first failure."""
     passed = []
@@ -276,6 +286,7 @@ def run_scenario(script, machines):
     script_globals = {machine.name: machine for machine in machines}
     script_globals |= {
         "machines": machines,
+        "retry": retry,
         "subtest": subtest,
         "start_all": lambda: [machine.start() for machine in machines],
     }
