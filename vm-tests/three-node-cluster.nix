@@ -39,6 +39,8 @@ let
           scrape.static.farm = {
             interval = "5s";
             targets = map (i: "127.0.1.${toString i}:9100") (lib.range 1 30);
+            # Without an `instance` of its own, a target on loopback would be scraped by every member.
+            relabel = [ { source_labels = [ "__address__" ]; target_label = "instance"; } ];
           };
         };
       };

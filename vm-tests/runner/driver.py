@@ -1,8 +1,8 @@
 """Runs the script of a NixOS test against Debian guests under qemu.
 
 As under NixOS's own driver, a script gets one global per node, `start_all`, `retry` and `subtest`, and each guest
-has a root shell on its first virtual console. Only the functions that these scripts use are implemented. Without KVM, a guest is
-about ten times slower than its host, so no script measures time.
+has a root shell on its first virtual console. Only the functions that these scripts use are implemented. Without KVM, a
+guest is about ten times slower than its host, so no script measures time.
 """
 
 import base64
