@@ -19,6 +19,9 @@ REMOVED: dict[str, str] = {
     "GET /api/v1/stored/* ?limit": "It had no effect.",
     "GET /api/v1/stored/* ?order*": "It had no effect.",
     "GET /api/v1/stored/profile ?scope*": "It had no effect.",
+    "GET /api/v1/*processes ?limit": "It had no effect.",
+    "GET /api/v1/*profile ?limit": "It had no effect.",
+    "GET /api/v1/status/node 200 .problem*": "The route is internal, and 0.7.0 reads `problems` instead.",
 }
 
 
