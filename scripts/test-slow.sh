@@ -58,6 +58,8 @@ select_tests() {
 
 select_steps "$@"
 prepare_suite ci
+"$PYTHON" -c 'import sys; sys.exit(sys.version_info < (3, 15))' ||
+    fail "the slow tests need Python 3.15: put python3.15 or micromamba on the PATH"
 begin_steps test-slow
 build_tests
 
