@@ -15,6 +15,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from datetime import timedelta
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -59,7 +60,7 @@ def state_of_machine(machine: container.Container, port: int) -> dict[str, float
 def compare_with_node_exporter(machine: container.Container) -> None:
     machine.fail("systemd-run --wait --unit=broken false")
     machine.succeed("systemd-run --unit=exporter /root/node-exporter --web.listen-address=127.0.0.1:9100")
-    machine.wait_until_succeeds("curl -sf http://127.0.0.1:9100/metrics >/dev/null", timeout=60)
+    machine.wait_until_succeeds("curl -sf http://127.0.0.1:9100/metrics >/dev/null", timeout=timedelta(seconds=60))
     failed = f"node_systemd_unit_state{[('name', 'broken.service'), ('state', 'failed'), ('type', 'simple')]}"
     # Units change their states and the clock's errors grow, so the two agree only in a quiet second.
     deadline = time.monotonic() + 60
@@ -92,7 +93,7 @@ def check_own_sysctl_wins(machine: container.Container) -> None:
 def lifecycle(machine):
     machine.succeed("dpkg --install /root/bulkhead.deb")
     machine.succeed(f"systemctl is-active {UNITS}", f"systemctl is-enabled {UNITS}")
-    machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=60)
+    machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=timedelta(seconds=60))
     # The longest delay of a problem is 30 s.
     machine.succeed("for i in $(seq 40); do gateway problems || exit 1; sleep 1; done")
 
