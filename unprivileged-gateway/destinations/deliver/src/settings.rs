@@ -42,9 +42,9 @@ pub struct DeliverySettings {
 }
 
 impl DeliverySettings {
-    /// Returns the settings of every destination except other gateways, which have their own loop.
+    /// Returns the settings of every destination except other gateways and archives, which have their own loops.
     pub fn all(config: &Config) -> impl Iterator<Item = DeliverySettings> {
-        let backends = config.send.all().filter(|(_, to)| !to.is_gateway());
+        let backends = config.send.all().filter(|(_, to)| !to.is_gateway() && to.facts().archive.is_none());
         backends.map(|(name, to)| DeliverySettings::new(config, &DestinationId::new(to.kind().name(), name), to))
     }
 

@@ -232,9 +232,9 @@ impl DeliverySettings {
     }
 }
 
-/// Checks the certificates and headers of every destination in `config`, without starting any.
+/// Checks the certificates and headers of every destination in `config` but the archives, without starting any.
 pub fn validate(config: &Config) -> Result<(), SetupError> {
-    for (name, to) in config.send.all() {
+    for (name, to) in config.send.all().filter(|(_, to)| to.facts().archive.is_none()) {
         let destination = format!("{}/{name}", to.kind());
         if let Some(gateway) = to.facts().gateway {
             let loaded = gateway.tls.as_ref().map(|tls| quic_config(&tls.into(), &[])).transpose();

@@ -14,6 +14,7 @@
 
 mod all_nodes;
 mod api_error;
+mod archive;
 mod assets;
 mod authorization;
 mod changes;
@@ -155,6 +156,7 @@ struct App {
     outages: outages::Outages,
     problem_updates: problems::Updates,
     released_traces: release::ReleasedTraces,
+    archives: archive::Archives,
     other_nodes: all_nodes::OtherNodes,
     streams: Arc<Semaphore>,
     /// Connections that were upgraded to TLS no longer count as those of the listener, so they have their own limit.
@@ -174,6 +176,7 @@ pub struct Admin {
 
 impl Admin {
     pub fn new(parts: AdminContext) -> Admin {
+        let ended = CancellationToken::new();
         let app = Arc::new(App {
             authorizer: ArcSwap::from_pointee(Authorizer::new(&parts.http, parts.token.clone(), Arc::default())),
             history: History::default(),
@@ -192,7 +195,8 @@ impl Admin {
             streams: Arc::new(Semaphore::new(events::STREAMS_MAX)),
             report_connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
             latest_status: watch::channel("".into()).0,
-            ended: CancellationToken::new(),
+            archives: archive::Archives::new(ended.clone(), parts.wal.clone()),
+            ended,
             parts,
         });
         Admin { router: router(app.clone()), app }
@@ -215,6 +219,7 @@ impl Admin {
         }
         nodes::answer_queries(&self.app);
         sampling::offer_index(&self.app);
+        archive::resume_release(&self.app);
         serve::serve(self, listener, tls, shutdown).await;
     }
 }
@@ -270,6 +275,8 @@ fn routes() -> Vec<(&'static str, MethodRouter<Arc<App>>)> {
         ("/api/v1/sampling/trace", get(sampling::decisions)),
         ("/api/v1/sampling/preview", get(sampling::preview)),
         ("/api/v1/release", post(release::release)),
+        ("/api/v1/release/archive", post(archive::release)),
+        ("/api/v1/release/archive/cancel", post(archive::cancel_release)),
         (parameters::ALERT_PATH, post(release::alertmanager)),
         ("/api/v1/config/diff", post(preview::diff)),
         ("/api/v1/config/sample", post(preview::sample)),

@@ -73,7 +73,7 @@ pub(super) async fn release(
     Ok(json(StatusCode::OK, &response))
 }
 
-fn request_of(query: &ReleaseSelection) -> Result<ReleaseRequest, ApiError> {
+pub(super) fn request_of(query: &ReleaseSelection) -> Result<ReleaseRequest, ApiError> {
     let invalid = || ApiError::bad("trace_id must have 32 hexadecimal digits, and must not be zero");
     let trace_id = Some(&query.trace_id).filter(|text| !text.is_empty());
     let trace_id = trace_id.map(|text| release::trace_id(text).ok_or_else(invalid)).transpose()?;

@@ -5,6 +5,7 @@
 
 use crate::App;
 use crate::api_error::{ApiError, json};
+use crate::archive;
 use crate::count::DEFAULT_WAIT_MS;
 use crate::explore::{encode_profile, filter, profile_query, trace_query};
 use crate::nodes::{self, Answer};
@@ -46,7 +47,7 @@ impl From<Stopped> for ApiError {
 
 fn paging(page: &PageParameters) -> Result<Paging, ApiError> {
     let order = if page.order == Some(PageOrder::Oldest) { Order::Oldest } else { Order::Newest };
-    let cursor = match page.cursor.as_str() {
+    let cursor = match archive::split_cursor(&page.cursor).0 {
         "" => Default::default(),
         text => text.parse().map_err(|_| ApiError::bad("cursor must be the `next` of an earlier page"))?,
     };
@@ -83,16 +84,16 @@ fn decode_part(body: &[u8]) -> Result<Part, String> {
     serde_json::from_slice(body).map_err(|error| format!("its response cannot be read ({error}); upgrade it"))
 }
 
+fn request(app: &App, query: &PartParameters) -> Result<Request, ApiError> {
+    let (node, view) = (app.parts.node.name.clone(), app.parts.view.clone());
+    Ok(Request { paging: paging(&query.page)?, records: records(app, query)?, node, view })
+}
+
 /// Returns the merged parts of all nodes in the query's scope.
 async fn gather(app: &App, query: &PartParameters) -> Result<(Part, Order), ApiError> {
-    let paging = paging(&query.page)?;
+    let request = request(app, query)?;
+    let paging = request.paging;
     let (store, config) = app.parts.wal.store()?;
-    let request = Request {
-        records: records(app, query)?,
-        paging,
-        node: app.parts.node.name.clone(),
-        view: app.parts.view.clone(),
-    };
 
     let others = nodes::ask(app, query.page.scope.unwrap_or(Scope::Cluster), Method::GET, PART_PATH, &query.encode());
     let others = others.map(|Answer { name, body }| {
@@ -113,7 +114,18 @@ async fn gather(app: &App, query: &PartParameters) -> Result<(Part, Order), ApiE
 }
 
 pub(super) async fn page(app: &App, query: &PartParameters) -> Result<Page, ApiError> {
-    gather(app, query).await.map(|(part, order)| part.into_page(order))
+    if query.page.archive.is_empty() {
+        return gather(app, query).await.map(|(part, order)| part.into_page(order));
+    }
+
+    // The processes that the local view knows are not those of old spans.
+    let request = Request { view: None, ..request(app, query)? };
+    let (order, (_, earlier_bytes)) = (request.paging.order, archive::split_cursor(&query.page.cursor));
+    let (part, read) = archive::search(app, &query.page.archive, request, earlier_bytes).await?;
+    let mut page = part.into_page(order);
+    page.next = archive::next_cursor(&page.next, &read);
+    page.searched.archive = Some(read);
+    Ok(page)
 }
 
 /// Returns a search for the first page of some records.
@@ -133,6 +145,9 @@ fn spans_query(query: SearchSpansParameters, records: PartRecords) -> PartParame
 }
 
 pub(super) async fn part(State(app): State<Arc<App>>, Query(query): Query<PartParameters>) -> ApiResult {
+    if !query.page.archive.is_empty() {
+        return Err(ApiError::bad("an archive has no parts; use /api/v1/search/logs, spans or traces"));
+    }
     let (mut part, _) = gather(&app, &query).await?;
     part.knows_operators = true;
     Ok(json(StatusCode::OK, &part))
@@ -157,20 +172,27 @@ pub(super) async fn spans(State(app): State<Arc<App>>, Query(query): Query<Searc
 pub(super) async fn traces(State(app): State<Arc<App>>, Query(query): Query<SearchSpansParameters>) -> ApiResult {
     let mut query = spans_query(query, PartRecords::BriefSpans);
     query.page.limit = Some(paging(&query.page)?.limit.min(TRACES_MAX));
-    let SearchPage { records, next, mut searched } = page(&app, &query).await?;
+    let SearchPage { records, mut next, mut searched } = page(&app, &query).await?;
 
     // The page has only matching spans, but a summary covers all spans of its trace.
     let mut summaries = TraceSummaries::new(&records, &query.filter.service);
     if !records.is_empty() {
         let mut all_spans = all_spans_query(&summaries, query.page.scope);
+        all_spans.page.archive.clone_from(&query.page.archive);
+        let mut last_read = None;
         for _ in 0..SUMMARY_PAGES_MAX {
             let spans = page(&app, &all_spans).await?;
             summaries.add(&spans.records);
             searched.add_failures(&spans.searched);
+            last_read = spans.searched.archive;
             if !spans.searched.has_more {
                 break;
             }
             all_spans.page.cursor = spans.next;
+        }
+        if let Some((read, of_summaries)) = searched.archive.take().zip(last_read) {
+            let read = searched.archive.insert(read.with(of_summaries));
+            next = archive::next_cursor(archive::split_cursor(&next).0, read);
         }
     }
 

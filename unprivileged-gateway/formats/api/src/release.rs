@@ -22,6 +22,15 @@ deserializable!(
         pub is_running: bool,
         /// The nodes that were asked, beginning with the one that responds.
         pub nodes: Vec<NodeAnswer>,
+        /// It is set for a release from an archive.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub archive: Option<crate::ArchiveRead>,
+        /// Why a backend may reject the records of an archive.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub warnings: Vec<String>,
+        /// Why a release from an archive makes no progress now.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub waits_for: Option<String>,
     }
 
     /// The records that are newly released to one destination.

@@ -26,6 +26,32 @@ deserializable!(
         pub deleted_before_ms: Option<u64>,
         /// The nodes that were asked, beginning with the one that responds.
         pub nodes: Vec<NodeAnswer>,
+        /// It is set for the search of an archive.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub archive: Option<ArchiveRead>,
+    }
+
+    /// What has been read of an archive.
+    #[derive(PartialEq)]
+    pub struct ArchiveRead {
+        /// The bytes of objects, including those of the earlier pages.
+        pub bytes: u64,
+        /// The bytes at which a search stops.
+        pub limit: Option<u64>,
+        /// The first of the objects that could not be read.
+        pub skipped: Vec<SkippedObject>,
+        /// The number of further ones.
+        pub more_skipped: u64,
+        /// Whether Bulkhead has written any of them, so that records may be missing.
+        pub has_gaps: bool,
+    }
+
+    #[derive(PartialEq)]
+    pub struct SkippedObject {
+        /// Its name below the prefix of the archive.
+        pub name: String,
+        /// The reason, and what to do.
+        pub why: String,
     }
 
     #[derive(PartialEq)]
@@ -144,5 +170,21 @@ impl Searched {
                 None => self.nodes.push(failed.clone()),
             }
         }
+    }
+}
+
+impl ArchiveRead {
+    /// Adds what a further scan has read.
+    #[must_use]
+    pub fn with(mut self, later: ArchiveRead) -> ArchiveRead {
+        self.bytes += later.bytes;
+        self.more_skipped += later.more_skipped;
+        self.has_gaps |= later.has_gaps;
+        for object in later.skipped {
+            if !self.skipped.contains(&object) {
+                self.skipped.push(object);
+            }
+        }
+        self
     }
 }

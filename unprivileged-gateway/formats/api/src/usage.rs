@@ -26,6 +26,8 @@ deserializable!(
         /// The destination as `KIND/NAME`.
         pub destination: String,
         pub signal: String,
+        /// The name of an archive that gets all these records too, so that holding them back loses none.
+        pub archive: Option<String>,
         /// The start of the part of the range that is stored.
         pub from_ms: u64,
         pub figures: UsageFigures,

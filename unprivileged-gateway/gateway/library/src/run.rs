@@ -427,6 +427,12 @@ async fn drain(running: Running, config: &Config, is_leave_requested: bool) -> R
     supervisor.await.map_err(|e| Failure(Exit::Failed, format!("failed to stop the components: {e}")))?;
 
     let config = active_config.load_full();
+    if leave_reason.is_some() {
+        // The archives get half of the time if a member may have to take the rest.
+        let spare = if cluster_auth.is_some() { leave::GRACE / 2 } else { DRAIN_TIMEOUT };
+        let services = archive::ArchiveServices { store: storage.store.clone(), objects: None };
+        archive::finish(&config, &services, (leave_deadline - spare).into_std()).await;
+    }
     let hand_over = match (leave_reason, &cluster_auth) {
         (Some(reason), Some(cluster_auth)) => {
             tracing::info!("leaving the cluster permanently: {reason}");

@@ -9,7 +9,7 @@ const LAYERS: [&[&str]; 12] = [
     &["gateway"],
     &["gateway-library"],
     &["admin"],
-    &["receive", "scrape", "deliver", "view", "peers"],
+    &["receive", "scrape", "deliver", "archive", "view", "peers"],
     &["store", "render", "discovery"],
     &["net", "component", "convert"],
     &["config", "telemetry", "pods", "frames"],
@@ -231,9 +231,13 @@ fn a_kind_of_destination_is_named_only_in_its_own_files() {
     /// These may name every kind: the two tables, the converter, and the sharing of the memory limit.
     const ANY_KIND: [&str; 4] =
         ["config/src/destination_kind/mod.rs", "deliver/src/kinds/mod.rs", "/convert/", "config/src/memory.rs"];
-    /// Two kinds are served by other crates, and `gateway test` shows what the relabelling of remote write does.
-    const FURTHER: [(&str, &str); 3] =
-        [("edge", "peers/src/edge/send/"), ("remote_write", "commands/test/"), ("prometheus", "receive/src/offer.rs")];
+    /// Three kinds are served by other crates, and `gateway test` shows what the relabelling of remote write does.
+    const FURTHER: [(&str, &str); 4] = [
+        ("archive", "destinations/archive/"),
+        ("edge", "peers/src/edge/send/"),
+        ("remote_write", "commands/test/"),
+        ("prometheus", "receive/src/offer.rs"),
+    ];
     let mut files = Vec::new();
     sources(&root().join("unprivileged-gateway"), "rs", &mut files);
 

@@ -22,7 +22,7 @@ use std::ops::RangeInclusive;
 use xxhash_rust::xxh3::Xxh3;
 
 /// The records that a release is about. All parts must match, and an empty name matches every record.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Selection {
     pub trace_id: Option<[u8; 16]>,
     pub namespace: String,

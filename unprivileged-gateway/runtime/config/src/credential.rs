@@ -1,7 +1,7 @@
 //! The credential of a destination, which provides its `Authorization` header.
 //!
 //! A destination has at most one. Masking and `gateway check` learn about its secrets and files only from
-//! [`Credential::secrets`] and [`Credential::files`], so a new kind does not compile until it names them.
+//! [`Credential::secrets`], so a new kind does not compile until it names them.
 
 use crate::secret::{Secret, SecretSource};
 use crate::server::{one_of, split};
@@ -64,15 +64,6 @@ impl Credential {
                 ),
             },
         }
-    }
-
-    /// Returns the files that hold secrets, each with its key.
-    pub fn files(&self) -> Vec<(&'static str, PathBuf)> {
-        let file = |secret: CredentialSecret| match secret.source {
-            SecretSource::File(path) => Some((secret.key, path)),
-            SecretSource::Inline(_) => None,
-        };
-        self.secrets().into_iter().filter_map(file).collect()
     }
 
     /// Returns the token server's own TLS settings with their key, if there are any.

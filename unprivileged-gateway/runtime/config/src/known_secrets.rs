@@ -5,7 +5,7 @@
 
 use crate::secret::read_file;
 use crate::{Auth, Basic, Common, Config, MASK, OAuth2, Relabel, SecretMask, SecretSource, mask_url};
-use crate::{AzureIdentity, Credential};
+use crate::{AzureIdentity, Credential, CredentialSecret};
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -19,6 +19,7 @@ impl Config {
         self.clone().each_plain_secret(&mut |setting| mask.add_plain(setting));
         for (_, to) in self.send.all() {
             mask.add_common(to.common());
+            mask.add_secrets(&to.secrets());
         }
         for access in self.listener_accesses() {
             match access.auth {
@@ -202,13 +203,23 @@ impl SecretMask {
         }
     }
 
-    fn add_common(&mut self, common: &Common) {
-        for secret in common.credential.secrets() {
-            match &secret.source {
-                SecretSource::Inline(value) => self.add(value.expose()),
-                SecretSource::File(path) => self.add_file(Some(path)),
+    /// Adds the current values of credentials. The secret part of a shared access signature is also masked alone.
+    pub fn add_secrets(&mut self, secrets: &[CredentialSecret]) {
+        for secret in secrets {
+            let value = match &secret.source {
+                SecretSource::Inline(value) => Some(value.clone()),
+                SecretSource::File(path) => read_file(path).ok(),
+            };
+            let Some(value) = value else { continue };
+            self.add(value.expose());
+            if let Some((_, signature)) = value.expose().split_once("sig=") {
+                self.add(signature.split('&').next().unwrap_or_default());
             }
         }
+    }
+
+    fn add_common(&mut self, common: &Common) {
+        self.add_secrets(&common.credential.secrets());
         self.add_file(common.route.proxy_password_file.as_deref());
         if let Credential::Basic(basic) = &common.credential {
             self.add_basic(basic);

@@ -91,6 +91,7 @@ pub use container_rules::ContainerRules;
 pub use credential::{Credential, CredentialSecret};
 pub use derived_stages::{StageMetric, StageSum};
 pub use destination::{Common, DestinationTls, OnQuarantineFull, OnRemove, OnWalFull, StartAt};
+pub use destination_kind::archive::{Archive, ArchivePlace, AwsCredentials};
 pub use destination_kind::edge::{Congestion, EdgeDestination, EdgeTransport};
 pub use destination_kind::loki::{LineFormat, Loki, LokiLimits};
 pub use destination_kind::otlp::{Compression, OtlpDestination, OtlpLimits, Protocol, served_signals};

@@ -370,12 +370,13 @@ impl<'a> Loader<'a> {
         for name in series_defaults::needed(tree) {
             self.default(tree, &["send", "otlp", &name, "series"], "true", "no other destination takes series");
         }
-        let azure = azure_defaults::resolve(tree, &|name| self.variable(name));
-        for VariableDefault { path, value, variable } in &azure {
+        let mut of_clouds = azure_defaults::resolve(tree, &|name| self.variable(name));
+        of_clouds.extend(crate::destination_kind::archive::defaults(tree, &|name| self.variable(name)));
+        for VariableDefault { path, value, variable } in &of_clouds {
             self.default(tree, &path.iter().map(String::as_str).collect::<Vec<_>>(), value, variable);
         }
-        if !azure.is_empty() {
-            // One of these values may be a client secret.
+        if !of_clouds.is_empty() {
+            // One of these values may be a secret.
             hide_secrets(tree, Some(schema::root()), &mut self.sources);
         }
         let variable = |name: &str| self.variable(name);

@@ -273,8 +273,9 @@ fn index_of_oldest(backlogs: &[VecDeque<FrameGroup>]) -> Option<usize> {
 
 fn can_move(to: DestinationRef<'_>) -> bool {
     let selects = to.facts().tail_sampling.is_some() || to.routing().route().is_some();
-    // A copy counts as new for `max_age`, and as released at another gateway.
-    selects && !to.is_gateway() && to.common().max_age.is_none()
+    // A copy counts as new for `max_age`, and as released at another gateway. An archive could get both it and its
+    // original.
+    selects && !to.is_gateway() && to.facts().archive.is_none() && to.common().max_age.is_none()
 }
 
 /// Whether a move frees nothing beyond this cursor, because the spans that it needs cannot be moved.

@@ -50,6 +50,12 @@ impl Outlet {
         Ok(self.hiding.hide(log, first_seq, &frame)?.map_or(frame, Cow::Owned))
     }
 
+    /// Like [`Outlet::prepare`], for a frame of an archive. It has its true times, and its mark says what it has
+    /// passed.
+    pub fn prepare_archived<'f>(&self, signal: Signal, frame: &'f Frame) -> Result<Cow<'f, Frame>, CannotHide> {
+        Ok(self.hiding.hide_by_mark(&self.hiding.stages(), signal, frame)?.map_or(Cow::Borrowed(frame), Cow::Owned))
+    }
+
     /// Like [`Outlet::prepare`], for a quarantined item or a part of it.
     pub fn prepare_item(&self, header: &Header, bytes: &Bytes) -> Result<(Header, Bytes), CannotHide> {
         let hidden = hiding::hide_item(&self.hiding.stages(), header, bytes)?;

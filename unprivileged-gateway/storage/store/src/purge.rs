@@ -37,6 +37,9 @@ impl Storage {
                 // Later records must not share a segment with these.
                 shard.log.roll(now_ns())?;
                 ends.push((shard, shard.log.end().0));
+                for ledger in shard.ledgers().values() {
+                    ledger.hurry();
+                }
             }
             for _ in 0..POLLS_MAX {
                 if ends.iter().all(|(shard, end)| behind(&shard.log, *end).is_empty() && unsaved(shard, *end).is_none())

@@ -4,13 +4,14 @@
 //! A seed selects a `scenario`, which the `world` plays. The `oracle` knows only what was acknowledged and what
 //! the backends have stored, and shares no code with the product. The same seed always gives the same run.
 //!
-//! `sampling`, `derived` and `secrets` each have a world and an oracle of their own.
+//! `archive`, `sampling`, `derived` and `secrets` each have a world and an oracle of their own.
 //!
 //! `BULKHEAD_SEEDS=FROM..TO` runs other seeds, and `BULKHEAD_TRACE=1` prints every event and request.
 //!
 //! Limitations: the listeners and QUIC are not simulated, and sizes are about a thousandth of the usual ones.
 #![cfg(test)]
 
+mod archive;
 mod backend;
 mod cores;
 mod derived;

@@ -12,7 +12,7 @@ use crate::destination::Destination;
 use config::DestinationRef;
 use net::http::SetupError;
 
-/// Returns the implementation of the destination `id`. Other gateways have their own loop, in `peers`.
+/// Returns the implementation of the destination `id`. Other gateways and archives have their own loops.
 pub(crate) fn of<'a>(id: &str, to: DestinationRef<'a>) -> Result<&'a dyn Destination, SetupError> {
     match to {
         DestinationRef::Loki(to) => Ok(to),
@@ -20,9 +20,9 @@ pub(crate) fn of<'a>(id: &str, to: DestinationRef<'a>) -> Result<&'a dyn Destina
         DestinationRef::Pyroscope(to) => Ok(to),
         DestinationRef::RemoteWrite(to) => Ok(to),
         DestinationRef::Prometheus(to) => Ok(to),
-        DestinationRef::Edge(_) => Err(SetupError::Other {
+        DestinationRef::Edge(_) | DestinationRef::Archive(_) => Err(SetupError::Other {
             destination: id.to_owned(),
-            why: "an edge destination does not accept HTTP requests".into(),
+            why: "a destination of this kind takes no single requests".into(),
         }),
     }
 }

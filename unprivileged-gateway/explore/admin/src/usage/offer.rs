@@ -15,7 +15,7 @@ use api::parameters::RuleParameters;
 use api::{RuleOffer, UsageCause};
 use axum::extract::State;
 use axum::response::Response;
-use config::{Config, DestinationKind};
+use config::{Config, DestinationKind, DestinationRef};
 use expression::MESSAGE_NAME;
 use http::StatusCode;
 use model::destination::DestinationClass;
@@ -100,8 +100,8 @@ fn sends_metrics(config: &Config) -> bool {
 
 fn can_merge_repeats(config: &Config, destination: &str) -> bool {
     // A destination has one `repeats`, which a second rule would replace.
-    let has_repeats = config.send.find(destination).is_some_and(|to| to.common().repeats.is_some());
-    !has_repeats && !is_edge(destination)
+    let cannot_merge = |to: DestinationRef<'_>| to.common().repeats.is_some() || to.facts().archive.is_some();
+    !config.send.find(destination).is_some_and(cannot_merge) && !is_edge(destination)
 }
 
 /// Quantiles and creation times cannot be added up, and a histogram must keep `le`.
@@ -155,6 +155,8 @@ struct Rule {
     stage: Option<Node>,
     /// Whether the snippets must also set `storage.retain`.
     needs_retention: bool,
+    /// The name of an archive that gets all of its records.
+    archive: Option<String>,
 }
 
 /// A rule as text, for each way to configure a gateway.
@@ -235,8 +237,11 @@ impl Rule {
         };
 
         let name = name_of(query);
+        let archive =
+            config.send.find(&destination).and_then(|to| config.send.complete_archive(to, signal)).map(str::to_owned);
+        let (destination_settings, stage, needs_retention) = Default::default();
         let mut rule =
-            Rule { action, signal, name, destination, destination_settings: None, stage: None, needs_retention: false };
+            Rule { action, signal, name, destination, destination_settings, stage, needs_retention, archive };
         rule.add_settings(query)?;
 
         let is_retained = config.storage.retain.get(&signal).is_some_and(|time| !time.is_zero());
@@ -381,6 +386,11 @@ impl Rule {
             (Action::Merge, _) => "With `ignore_digits`, lines that differ in numbers, such as a status, count as \
                 equal. Searches find all lines."
                 .to_owned(),
+            _ if let Some(archive) = &self.archive => format!(
+                "The archive {archive} keeps the records. `gateway release --rule {}` sends the recent ones, and with \
+                 `--archive {archive}` and a time range also older ones.",
+                self.name
+            ),
             _ => format!(
                 "The records stay on the disk for `storage.retain`, and `gateway release --rule {}` sends them.",
                 self.name

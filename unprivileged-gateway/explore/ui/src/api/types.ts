@@ -106,6 +106,8 @@ export interface AlertReleaseResponse {
 }
 /** The result of a release. The counted records are synced for delivery, and are sent like any backlog. */
 export interface ReleaseResponse {
+  /** It is set for a release from an archive. */
+  archive?: ArchiveRead | null;
   /** The destinations that hold records back or have done so, including those that get nothing. */
   destinations: DestinationRelease[];
   /** Whether a node has reached its limit of records. The same request then releases the next ones. */
@@ -122,6 +124,29 @@ export interface ReleaseResponse {
   spans: number;
   /** The number of damaged records in the searched part of the WALs. */
   unreadable: number;
+  /** Why a release from an archive makes no progress now. */
+  waits_for?: string | null;
+  /** Why a backend may reject the records of an archive. */
+  warnings?: string[];
+}
+/** What has been read of an archive. */
+export interface ArchiveRead {
+  /** The bytes of objects, including those of the earlier pages. */
+  bytes: number;
+  /** Whether Bulkhead has written any of them, so that records may be missing. */
+  has_gaps: boolean;
+  /** The bytes at which a search stops. */
+  limit: number | null;
+  /** The number of further ones. */
+  more_skipped: number;
+  /** The first of the objects that could not be read. */
+  skipped: SkippedObject[];
+}
+export interface SkippedObject {
+  /** Its name below the prefix of the archive. */
+  name: string;
+  /** The reason, and what to do. */
+  why: string;
 }
 /** The records that are newly released to one destination. */
 export interface DestinationRelease {
@@ -488,6 +513,8 @@ export interface ComparedSide {
 }
 /** How far a search has come, and which nodes took part. */
 export interface Searched {
+  /** It is set for the search of an archive. */
+  archive?: ArchiveRead | null;
   /** The time before which some node has deleted records. It is set if the requested range begins earlier. */
   deleted_before_ms: number | null;
   /** Whether a part of the time range has not been searched yet. */
@@ -2426,6 +2453,8 @@ export interface UsageCauses {
 }
 /** The records of one signal that one destination gets. */
 export interface UsageFlow {
+  /** The name of an archive that gets all these records too, so that holding them back loses none. */
+  archive: string | null;
   /** The largest attributes of lines and spans. Their bytes are a part of those in `causes`. */
   attributes: UsageCause[];
   /** The largest log patterns, span names or metrics. */

@@ -1,4 +1,5 @@
 // Finds the neighbours of a line on disk, with one search backwards and one forwards in its file or stream.
+import type { Query } from '../api/client';
 import type { AroundResponse, LogLine } from '../api/types';
 import { Search, continued } from '../search/search';
 import type { Progress } from '../search/status';
@@ -22,12 +23,12 @@ export function originOf({ service, labels, metadata }: LogLine): string {
 /** Calls `show` after each page. The response has no lines until the line itself is found. */
 export async function searchAround(
   id: string,
-  origin: string,
+  origin: Query,
   count: number,
   signal: AbortSignal,
   show: (response: AroundResponse, progress: Progress) => void,
 ): Promise<void> {
-  const query = { ...Object.fromEntries(new URLSearchParams(origin)), limit: Math.max(PAGE_LINES_MIN, count + 1) };
+  const query = { ...origin, limit: Math.max(PAGE_LINES_MIN, count + 1) };
   const ms = timeOfId(id);
   const backwards = new Search<LogLine>('logs', { ...query, to_ms: ms }, signal);
   const forwards = new Search<LogLine>('logs', { ...query, from_ms: ms + 1, order: 'oldest' }, signal);

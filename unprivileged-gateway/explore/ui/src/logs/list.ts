@@ -8,6 +8,7 @@ import type { PageLifecycle } from '../page_lifecycle';
 import { narrow } from '../theme';
 import { levelClass } from './facets';
 import { fieldTerm } from '../search/terms';
+import { routeOf } from '../shell/router';
 import { fieldsOf } from './fields';
 import { splitMessage, withException } from './message';
 import { identifier, isMemoryId } from './identity';
@@ -236,15 +237,7 @@ export class LogList {
     const block = (title: string, values: Record<string, string>) =>
       h('div', h('div.dim', title), Object.keys(values).length ? this.#fields(values) : h('div.dim', 'none'));
     const trace = line.trace_id
-      ? h(
-          'a.btn',
-          {
-            href:
-              `#/traces?id=${encodeURIComponent(line.trace_id)}` +
-              (line.span_id ? `&span=${encodeURIComponent(line.span_id)}` : ''),
-          },
-          'Open trace',
-        )
+      ? h('a.btn', { href: routeOf('traces', { id: line.trace_id, span: line.span_id ?? '' }) }, 'Open trace')
       : null;
     const when = Number.isFinite(ms)
       ? new Date(ms).toISOString().replace(/\.\d+Z$/, `.${line.ts_ns.slice(-9)}Z`)

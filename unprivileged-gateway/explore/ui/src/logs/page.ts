@@ -14,6 +14,7 @@ import * as format from '../dom/format';
 import { icon } from '../dom/icon';
 import { chip, segments, debounce, field, setMark, sidePanel, stateMark, toast } from '../dom/parts';
 import { dimmed, errorNotice } from '../placeholders';
+import { ARCHIVE_MARGIN_MS, sourceChoice } from '../search/archive';
 import { releaseButton } from '../search/release';
 import { FieldList } from '../search/fields';
 import { Pace } from '../search/pace';
@@ -124,6 +125,7 @@ class LogsPage {
       return [what, { namespace, pod, ...app.time.toQuery(range) }];
     });
     this.#view = VIEWS.find(([view]) => view === args.get('view'))?.[0] ?? 'lines';
+    if (this.#sources.archive) this.#view = 'lines';
     this.#split = new Split({
       scope,
       records: 'lines',
@@ -135,7 +137,7 @@ class LogsPage {
     this.#list = new LogList({
       scope,
       pause: () => this.#pause(),
-      follow: () => this.#follow(),
+      follow: () => void (this.#sources.archive || this.#follow()),
       older: (before) => void this.#older(before),
       only: (service) => this.#choose({ service: new Set([service]) }),
       narrow: (term) => this.#type(withTerm(this.#choice.q, term)),
@@ -197,7 +199,10 @@ class LogsPage {
       const isOnDisk = this.#isSearched || (await this.#sources.lacks(query.from_ms, signal, this.#covers));
       return [query, isOnDisk, this.#context.scope.signal];
     });
-    const bar = h('div.toolbar', h('div.grow', this.#input.el), this.#chips, views.el, this.#release, saves);
+    const { archive } = this.#sources;
+    const tools = [sourceChoice(this.#context, archive), !archive && [views.el, this.#release], saves];
+    const bar = h('div.toolbar', h('div.grow', this.#input.el), this.#chips, tools);
+    if (archive) return h('div.split.one-pane', h('div.pane', bar, this.#terms.el, this.#status.el, this.#list.el));
     const tail = h('div.tailbar', h('span.state', this.#mark, this.#state), this.#count, h('span.push'), this.#resume);
     const pane = h('div.pane', bar, this.#terms.el, h('div.hist', chartHost), this.#status.el, this.#list.el, tail);
     return h('div.split', sidePanel('Fields', this.#facets.el, this.#fields.el), pane);
@@ -222,7 +227,7 @@ class LogsPage {
 
   #query(): Query {
     const { q, level, service, trace_id, namespace, pod, pattern = '' } = this.#args();
-    return { q, pattern, level, service, trace_id, namespace, pod };
+    return { q, pattern, level, service, trace_id, namespace, pod, archive: this.#sources.archive };
   }
 
   #bounds(): { from_ms: number; to_ms: number | undefined } {
@@ -257,7 +262,12 @@ class LogsPage {
     this.#drawChips();
     this.#facets.draw();
     this.#following =
-      !this.#range && !this.#line && !this.#around && this.#view === 'lines' && this.#context.app.time.live;
+      !this.#sources.archive &&
+      !this.#range &&
+      !this.#line &&
+      !this.#around &&
+      this.#view === 'lines' &&
+      this.#context.app.time.live;
     this.#missed = 0;
     this.#buffered = [];
     this.#bufferedSkipped = 0;
@@ -281,7 +291,7 @@ class LogsPage {
       stream.follow(this.#isSearched ? null : this.#query());
       this.#drawState();
       void this.#reloadCounts();
-      void this.#fields.load({ ...this.#query(), ...this.#bounds() }, signal);
+      if (!this.#sources.archive) void this.#fields.load({ ...this.#query(), ...this.#bounds() }, signal);
       if (this.#around) await this.#loadAround();
       else if (this.#view !== 'lines') await this.#loadTable();
       else await (this.#isSearched ? this.#search() : this.#loadFromMemory());
@@ -331,6 +341,7 @@ class LogsPage {
   /** `held_ms` is Infinity if no line is held at all. A line may have arrived in the meantime. */
   #showEmpty(held_ms: number): void {
     if (this.#list.lines.length) return;
+    if (this.#sources.archive) return this.#list.showMessage(noMatch(0, () => this.#clear()));
     const unheld_ms = held_ms > this.#bounds().from_ms ? held_ms : 0;
     this.#list.showMessage(held_ms < Infinity ? noMatch(unheld_ms, () => this.#clear()) : noLines());
   }
@@ -359,7 +370,7 @@ class LogsPage {
 
   #showFound(found: FoundLines): void {
     const { search } = found;
-    const counts = this.#counts;
+    const [counts, { archive }] = [this.#counts, this.#sources];
     const isListed = found.size >= LINES_MAX || this.#searchOlder !== undefined;
     const toggle = () => {
       if (!search.isRunning) return void this.#guarded(() => this.#searchOn(found));
@@ -371,7 +382,7 @@ class LogsPage {
     const { nodes } = counts ? continued(search.searched, counts.searched) : search.searched;
     const progress = {
       searched: { ...reach, nodes },
-      isRunning: search.isRunning || (!counts && isListed),
+      isRunning: search.isRunning || (!counts && isListed && !archive),
       followError: search.followError,
     };
     const words = counts ? `Found ${this.#matchedText(counts)}.` : '';
@@ -385,7 +396,7 @@ class LogsPage {
 
   async #poll(): Promise<void> {
     const [found, { time }] = [this.#found, this.#context.app];
-    if (!found || !time.live || this.#range || this.#view !== 'lines' || saved) return;
+    if (!found || !time.live || this.#range || this.#view !== 'lines' || saved || this.#sources.archive) return;
     const [lines, hasHole] = await found.poll(time.now());
     if (found !== this.#found) return;
     this.#showFound(found);
@@ -405,7 +416,10 @@ class LogsPage {
     if (isMemoryId(this.#around))
       return show(await this.#load('logs/around', { id: this.#around, lines: this.#aroundLines }));
     let drawn = '';
-    await searchAround(this.#around, this.#origin, this.#aroundLines, this.#signal, (response, progress) => {
+    const [{ archive }, ms] = [this.#sources, timeOfId(this.#around)];
+    const within = archive && { archive, from_ms: ms - ARCHIVE_MARGIN_MS, to_ms: ms + ARCHIVE_MARGIN_MS };
+    const origin = { ...Object.fromEntries(new URLSearchParams(this.#origin)), ...within };
+    await searchAround(this.#around, origin, this.#aroundLines, this.#signal, (response, progress) => {
       const { lines, has_earlier, has_later } = response;
       this.#status.show({ ...progress, searched: { ...progress.searched, reached_ms: 0 } });
       // Drawing moves the focus, so it is done only if something has changed.
@@ -418,7 +432,8 @@ class LogsPage {
   }
 
   /** Reloads only the facets and the histogram. */
-  #reloadCounts(): Promise<void> {
+  async #reloadCounts(): Promise<void> {
+    if (this.#sources.archive) return;
     const signal = this.#signal;
     const whole = { ...this.#query(), ...this.#context.app.time.toQuery(null) };
     return this.#pace.run(async () => {
@@ -469,7 +484,8 @@ class LogsPage {
       const { has_more, nodes } = search.searched;
       // The usual short search below the local view needs no words.
       const isNotable = has_more ? nodes.length : nodes.some((node) => node.error !== null);
-      if (this.#found) this.#found.search.include(search);
+      if (this.#sources.archive) this.#status.show(search);
+      else if (this.#found) this.#found.search.include(search);
       else if (isNotable) this.#status.show(search);
       else this.#status.hide();
       if (has_more) return;
@@ -484,7 +500,7 @@ class LogsPage {
         return total >= wanted;
       };
       await search.run(take, changed);
-      if (this.#found) this.#showFound(this.#found);
+      if (this.#found && !this.#sources.archive) this.#showFound(this.#found);
     };
     return this.#searchOlder();
   }

@@ -1,8 +1,9 @@
-// A search of the WALs of all nodes, which is read page by page and can be stopped and continued.
+// A search of the WALs of all nodes or of an archive, which is read page by page and can be stopped and continued.
 import { address, getJson, type Query } from '../api/client';
 import { remember, saved } from '../api/saved';
 import type { Searched } from '../api/types';
 import { messageOf } from '../dom/format';
+import { readSoFar } from './archive';
 
 type Kind = 'logs' | 'spans' | 'traces';
 
@@ -29,6 +30,7 @@ export function continued(earlier: Searched, later: Searched): Searched {
     unreadable: earlier.unreadable + later.unreadable,
     deleted_before_ms: later.deleted_before_ms ?? earlier.deleted_before_ms,
     nodes: [...nodes.values()],
+    ...(later.archive && { archive: readSoFar(earlier.archive, later.archive) }),
   };
 }
 

@@ -13,6 +13,8 @@ const NODES_VALID_MS = 30_000;
 const SLACK_MS = 30_000;
 
 export class Sources {
+  /** The name of the archive that is searched in place of the nodes, or empty. */
+  readonly archive: string;
   readonly #context: PageContext;
   readonly #kind: string;
   readonly #changed: () => void;
@@ -23,6 +25,8 @@ export class Sources {
   /** `changed` is called when other nodes turn out to exist, so that the caller can load their records too. */
   constructor(context: PageContext, kind: 'logs' | 'traces' | 'processes', changed: () => void) {
     [this.#context, this.#kind, this.#changed] = [context, kind, changed];
+    this.archive = kind === 'processes' ? '' : (context.args.get('archive') ?? '');
+    if (this.archive) return;
     const isJoined = () => {
       const status = context.app.status();
       return status?.node.role === 'cluster' || Object.keys(status?.edges ?? {}).length > 0;
@@ -38,7 +42,7 @@ export class Sources {
   }
 
   get hasView(): boolean {
-    return this.#context.app.status()?.view.enabled === true;
+    return !this.archive && this.#context.app.status()?.view.enabled === true;
   }
 
   /** Whether the local view can never give the whole result. */

@@ -5,6 +5,7 @@ import { fill, h, text, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { button } from '../dom/parts';
 import { nodesNotice } from '../shell/nodes';
+import { readText, skippedNotice } from './archive';
 
 export interface Progress {
   searched: Searched;
@@ -55,9 +56,9 @@ export class SearchStatus {
 
   /** `toggle` stops a search that is running, and continues one that is not. */
   show({ searched, isRunning, followError }: Progress, found = '', toggle?: () => void): void {
-    const { has_more, reached_ms, unreadable, nodes } = searched;
+    const { has_more, reached_ms, unreadable, nodes, archive } = searched;
     this.el.hidden = false;
-    const notice = nodesNotice(nodes);
+    const notice = archive ? skippedNotice(archive) : nodesNotice(nodes);
     // A screen reader announces every change of the notice.
     if ((notice?.textContent ?? '') !== this.#missing.textContent) fill(this.#missing, notice);
     const reached = reached_ms ? ` back to ${format.stamp(reached_ms)}` : '';
@@ -68,7 +69,7 @@ export class SearchStatus {
           ? `Searched${reached || ' nothing yet'}.`
           : 'Searched the whole range.',
       found,
-      nodes.length && heldText(searched),
+      archive ? readText(archive) : nodes.length && heldText(searched),
       followError && `New records are not shown: ${followError}.`,
       unreadable && `Skipped ${format.counted(unreadable, 'damaged record')}.`,
     ];

@@ -16,8 +16,12 @@ export function readRoute(): Route {
   return { page, args: new URLSearchParams(query) };
 }
 
+/** A link to Logs or Traces stays in the archive that is shown, unless `args` names another source. */
 export function routeOf(page: PageName, args: Record<string, string> = {}): string {
-  const params = new URLSearchParams(Object.entries(args).filter(([, value]) => value !== ''));
+  const archive = (page === 'logs' || page === 'traces') && readRoute().args.get('archive');
+  const params = new URLSearchParams(
+    Object.entries({ archive: archive || '', ...args }).filter(([, value]) => value !== ''),
+  );
   const text = params.toString();
   return `#/${page}${text ? `?${text}` : ''}`;
 }

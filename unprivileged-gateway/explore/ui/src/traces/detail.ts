@@ -1,11 +1,12 @@
 // Loads and shows the selected trace. Its spans come from the local view, and from the WALs if any may be missing.
-import { getJson } from '../api/client';
+import { getJson, type Query } from '../api/client';
 import type { Span, TraceResponse } from '../api/types';
 import type { PageContext } from '../app';
 import { fill, h, region } from '../dom/element';
 import * as format from '../dom/format';
 import { link } from '../dom/parts';
 import { dimmed, errorNotice } from '../placeholders';
+import { ARCHIVE_MARGIN_MS } from '../search/archive';
 import { releaseButton } from '../search/release';
 import { Search } from '../search/search';
 import type { Sources } from '../search/sources';
@@ -53,7 +54,7 @@ export class TraceDetail {
         this.#draw(trace, signal);
       });
       this.spanCount = Math.max(listed, count);
-      if (!count) fill(this.#body, notFound(id));
+      if (!count) fill(this.#body, notFound(id, this.#sources.archive));
     } catch (cause) {
       if (signal.aborted) return;
       if (isDrawn) this.#warn(`the search has failed: ${format.messageOf(cause)}`);
@@ -100,11 +101,11 @@ export class TraceDetail {
       const start_ms = format.nanosToMs(local.spans[0]?.start_ns ?? '');
       if (!(await sources.lacks(start_ms - EDGE_MS, signal))) return drawn;
     }
-    const search = new Search<Span>('spans', { trace_id: id, limit: PAGE_SPANS }, signal);
+    const search = new Search<Span>('spans', { trace_id: id, limit: PAGE_SPANS, ...this.#inArchive() }, signal);
     await search.run(add, () => {
-      const { has_more, unreadable, nodes } = search.searched;
+      const { has_more, unreadable, nodes, archive } = search.searched;
       // One replica's part of the trace is not shown before the others have been asked.
-      if (!nodes.length) return;
+      if (!nodes.length && !archive) return;
       draw();
       const missing = missingOf(nodes);
       const why = missing.length
@@ -113,28 +114,45 @@ export class TraceDetail {
           ? 'the search is still running'
           : has_more
             ? 'the trace is too large'
-            : unreadable > 0 && 'records on disk are damaged';
+            : archive?.has_gaps
+              ? 'objects of the archive were skipped'
+              : unreadable > 0 && 'records on disk are damaged';
       this.#warn(why);
     });
     return drawn;
   }
 
+  /** Without a time range, the search would read the end of every object. */
+  #inArchive(): Query {
+    const [{ archive }, [from, to]] = [this.#sources, this.#context.app.time.bounds()];
+    const [from_ms, to_ms] = [Math.round(from) - ARCHIVE_MARGIN_MS, Math.round(to) + ARCHIVE_MARGIN_MS];
+    return archive ? { archive, from_ms, to_ms } : {};
+  }
+
   #draw(trace: TraceResponse, signal: AbortSignal): void {
     const { trace_id } = trace;
-    const release = releaseButton(this.#context, () => ['the spans and log lines of this trace', { trace_id }]);
+    const isOnNodes = !this.#sources.archive;
+    const release =
+      isOnNodes && releaseButton(this.#context, () => ['the spans and log lines of this trace', { trace_id }]);
     const choose = (span: string) => {
       this.span = span;
       this.#spanChosen();
     };
-    const isSampled = this.#context.app.status()?.sampling?.length;
+    const isSampled = isOnNodes && this.#context.app.status()?.sampling?.length;
     fill(this.#body, waterfall(trace, this.span, choose, release, isSampled ? decision(trace, signal) : null));
   }
 }
 
-const notFound = (trace_id: string) =>
+const notFound = (trace_id: string, archive: string) =>
   h(
     'div.empty',
-    h('p', h('b', 'This trace was not found. '), 'It may have been deleted, or its spans may not have arrived yet.'),
+    h(
+      'p',
+      h('b', 'This trace was not found. '),
+      archive
+        ? 'The archive was searched only in this time range.'
+        : 'It may have been deleted, or its spans may not have arrived yet.',
+    ),
     h('p', h('code', trace_id)),
     h('p', link('Logs of this trace', routeOf('logs', { trace_id }))),
   );

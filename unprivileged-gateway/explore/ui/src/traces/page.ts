@@ -13,6 +13,7 @@ import { fill, h } from '../dom/element';
 import * as format from '../dom/format';
 import { button, debounce, field, segments, sidePanel, toast } from '../dom/parts';
 import { dimmed, errorNotice } from '../placeholders';
+import { sourceChoice } from '../search/archive';
 import { FieldList } from '../search/fields';
 import { Pace } from '../search/pace';
 import { Sources } from '../search/sources';
@@ -145,17 +146,25 @@ class TracesPage {
         this.#request({});
       },
     );
-    const tools = [h('div.grow', input.el), h('div.choose', this.#services), shows.el, orders.el];
+    const { archive } = this.#sources;
+    const tools = [
+      h('div.grow', input.el),
+      sourceChoice(context, archive),
+      h('div.choose', this.#services),
+      shows.el,
+      orders.el,
+    ];
     const pane = h(
       'div.pane',
       h('div.toolbar', this.#backButton, tools, this.#showNewButton, this.#narrowed),
       this.#terms.el,
-      h('div.hist.tall', host),
+      !archive && h('div.hist.tall', host),
       this.#differences.el,
       this.#status.el,
       h('div.two', this.#list.el, this.#detail.el),
     );
-    fill(this.#split, sidePanel('Fields', this.#fields.el), pane);
+    this.#split.classList.toggle('one-pane', archive !== '');
+    fill(this.#split, !archive && sidePanel('Fields', this.#fields.el), pane);
     main.append(this.#split);
     this.#setWide(this.#isChosen && args.get('view') !== 'list');
     main.addEventListener('keydown', (event) => this.#key(event), { signal: scope.signal });
@@ -178,6 +187,7 @@ class TracesPage {
     scope.add(app.stream.changed.on((link) => link === 'live' && void this.#load()));
     let ticks = 0;
     scope.every(REFRESH_MS, () => {
+      if (archive) return;
       const isDue =
         app.time.live &&
         app.stream.link === 'live' &&
@@ -270,7 +280,11 @@ class TracesPage {
     fill(
       this.#narrowed,
       label && button(`${label} ×`, () => this.#narrow(null)),
-      !this.#durations && (this.#range || this.#show !== 'all') && !saved && button('What differs?', compare),
+      !this.#durations &&
+        (this.#range || this.#show !== 'all') &&
+        !saved &&
+        !this.#sources.archive &&
+        button('What differs?', compare),
     );
   }
 
@@ -279,6 +293,7 @@ class TracesPage {
   }
 
   #loadHeatMap(): void {
+    if (this.#sources.archive) return;
     const signal = this.#signal;
     const report = (cause: unknown) =>
       signal.aborted || toast(`The traces were not counted: ${format.messageOf(cause)}`);
@@ -294,6 +309,7 @@ class TracesPage {
   /** Returns the filters without the selection, which the heat map shows a part of. */
   #filter(): Query {
     return {
+      archive: this.#sources.archive,
       q: this.#q,
       service: this.#service,
       status: this.#show === 'error' ? 'error' : '',
@@ -316,9 +332,11 @@ class TracesPage {
     this.#isLoading = true;
     this.#drawNarrowed();
     this.#loadHeatMap();
-    if (this.#durations) this.#compare(signal);
+    if (this.#durations && !sources.archive) this.#compare(signal);
     else void this.#differences.show(null, signal);
-    void this.#terms.show(this.#q, signal).then(() => this.#fields.load(this.#query(), signal));
+    void this.#terms
+      .show(this.#q, signal)
+      .then(() => (sources.archive ? undefined : this.#fields.load(this.#query(), signal)));
     await this.#guarded(async () => {
       const local = await this.#loadLocal();
       if (local && !sources.hasOthers) {
@@ -399,7 +417,7 @@ class TracesPage {
     // There is room for the traces of the local view, and for a last page that has more traces than were wanted.
     const listed = found && this.#order === 'new' ? found.wanted + 2 * TRACES_MAX : TRACES_MAX;
     this.#rows = selected.sort(this.#order === 'new' ? newestFirst : slowestFirst).slice(0, listed);
-    const isEmpty = !local?.total && (!searched || heldSince(searched) === Infinity);
+    const isEmpty = !this.#sources.archive && !local?.total && (!searched || heldSince(searched) === Infinity);
     this.#list.show(
       this.#rows,
       this.#selected,
@@ -412,7 +430,7 @@ class TracesPage {
     const isOpen =
       !this.#selected ||
       (this.#order === 'slow' && !this.#isChosen && found?.search.isRunning === false && !this.#hasSettled);
-    if (isOpen && (!this.#sources.isAlwaysSearched || searched?.nodes.length)) this.#selectFirst();
+    if (isOpen && (!this.#sources.isAlwaysSearched || searched?.nodes.length || searched?.archive)) this.#selectFirst();
     this.#hasSettled = found?.search.isRunning === false;
     if (this.#spansOfSelected() > this.#detail.spanCount) this.#open(); // more spans have arrived
   }

@@ -50,6 +50,12 @@ export function notices(usage: UsageCauses, place: Place, shown: UsageFlow | und
   return [
     nodesNotice(usage.nodes),
     isGone && h('div.banner', 'The selected records are not among those of this time range.'),
+    shown?.archive &&
+      h('p.dim', { testid: 'archived' }, [
+        'The archive ',
+        userText(shown.archive),
+        ' gets all of these records, so holding them back loses none.',
+      ]),
     usage.overflows.map(({ metric, stage, label }) =>
       h(
         'div.banner.nodes',

@@ -9,6 +9,7 @@
 //! | what matches a search | `queries` |
 //! | since when a node holds records | `held` |
 //! | one page in the order of the records' times, or of their arrival | `scan`, `arrival` |
+//! | one page of an archive | `frame_page` |
 //! | counting | `count` |
 //! | the queries of the local view, which read only the newest frames | `recent` |
 //! | the frames that a release reads | `release` |
@@ -24,6 +25,7 @@ mod catalog;
 mod count;
 mod file;
 mod follower;
+mod frame_page;
 mod held;
 mod part;
 mod pass;
@@ -40,6 +42,7 @@ mod worker;
 pub use crate::profiles::transfer::ProfileSum;
 pub use catalog::Storage;
 pub use count::{Aggregation, Round, Sums};
+pub use frame_page::FramePage;
 pub use part::{Cursor, Order, PAGE_RECORDS_MAX, Paging, Part};
 pub(crate) use pass::Pass;
 pub use queries::{Records, Request, SpanDetail};

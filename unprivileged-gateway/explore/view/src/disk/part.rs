@@ -262,6 +262,7 @@ impl Part {
                 unreadable,
                 deleted_before_ms: self.deleted_before_ms,
                 nodes: self.nodes,
+                archive: None,
             },
         }
     }

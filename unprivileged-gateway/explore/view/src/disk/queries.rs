@@ -296,6 +296,10 @@ impl<'a> Matcher<'a> {
         }
     }
 
+    pub(super) fn trace_ids(&self) -> Option<&[[u8; 16]]> {
+        self.coarse.trace_ids.as_deref()
+    }
+
     /// Returns the part of an interval of a block in which a match may begin.
     pub(super) fn clip(&self, block: &Block, from: u64, to: u64) -> Option<(u64, u64)> {
         let from = from.max(self.times.start().saturating_sub(block.longest_ns));

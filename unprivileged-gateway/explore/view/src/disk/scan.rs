@@ -60,13 +60,7 @@ pub(super) fn page(
     let signal = request.records.signal();
     let cursor = request.paging.cursor.from;
 
-    let mut scan = Scan {
-        request,
-        matcher: Matcher::new(request, storage),
-        part: Part::of(Held::of(storage, request)),
-        candidates: Vec::new(),
-        candidate_bytes: 0,
-    };
+    let mut scan = Scan::new(request, storage, Part::of(Held::of(storage, request)));
     let Some(segments) = catalog.segments(storage, signal, started + EMPTY_PAGE_TIME, turn)? else {
         scan.part.end_before(cursor);
         return Ok(scan.part);
@@ -99,16 +93,20 @@ fn read_ahead(
 }
 
 /// The visitor that collects the matching records of one page.
-struct Scan<'a> {
+pub(super) struct Scan<'a> {
     request: &'a Request,
-    matcher: Matcher<'a>,
-    part: Part,
+    pub(super) matcher: Matcher<'a>,
+    pub(super) part: Part,
     /// The matching records that have not been decoded yet.
     candidates: Vec<(SortKey, Candidate)>,
     candidate_bytes: usize,
 }
 
-impl Scan<'_> {
+impl<'r> Scan<'r> {
+    pub(super) fn new(request: &'r Request, storage: &Storage, part: Part) -> Scan<'r> {
+        Scan { request, matcher: Matcher::new(request, storage), part, candidates: Vec::new(), candidate_bytes: 0 }
+    }
+
     /// Searches the blocks in the order of their times, until the part is complete or the time for a page is up.
     fn search_blocks(
         &mut self,
@@ -204,7 +202,7 @@ impl Scan<'_> {
     }
 
     /// Adds the candidates to the part in order, and discards the rest without decoding once it is full.
-    fn decode_candidates(&mut self) {
+    pub(super) fn decode_candidates(&mut self) {
         self.candidates.sort_unstable_by_key(|(key, _)| *key);
         self.candidate_bytes = 0;
 

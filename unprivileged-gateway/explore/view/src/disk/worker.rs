@@ -37,6 +37,12 @@ impl Turn<'_> {
         MutexGuard::bump(&mut self.guard);
         if self.cancelled.is_cancelled() { Err(Stopped::Cancelled) } else { Ok(()) }
     }
+
+    /// Lets the other threads run until `work` has ended. It must wait for the network, and not use the CPU.
+    pub fn wait<T>(&mut self, runtime: &tokio::runtime::Handle, work: impl Future<Output = T>) -> Result<T, Stopped> {
+        let until_cancelled = self.cancelled.run_until_cancelled(work);
+        MutexGuard::unlocked(&mut self.guard, || runtime.block_on(until_cancelled)).ok_or(Stopped::Cancelled)
+    }
 }
 
 #[derive(Clone)]

@@ -316,8 +316,13 @@ impl Sums {
             let figures = scale.figures(flow.total(), 0);
             let causes = flow.causes(&destination, &scale);
             let attributes = flow.attributes(&destination, &scale);
-            let signal = signal.name().to_owned();
-            flows.push(UsageFlow { destination, signal, from_ms: scale.from_ms, figures, senders, causes, attributes });
+            let archive = config
+                .send
+                .find(&destination)
+                .and_then(|to| config.send.complete_archive(to, signal))
+                .map(str::to_owned);
+            let (signal, from_ms) = (signal.name().to_owned(), scale.from_ms);
+            flows.push(UsageFlow { destination, signal, archive, from_ms, figures, senders, causes, attributes });
         }
         flows.retain(|flow| !is_empty(&flow.figures));
         let cost = |flow: &UsageFlow| flow.figures.cost_per_month.unwrap_or(0.0);

@@ -290,6 +290,16 @@ fn releases(api: &mut Document) {
         .parameters::<ReleaseParameters>()
         .json::<ReleaseResponse>()
         .errors(&[not_configured]);
+    api.route("POST /api/v1/release/archive", "Sends the records of a time range from an archive to backends.")
+        .parameters::<ArchiveReleaseParameters>()
+        .json::<ReleaseResponse>()
+        .errors(&[
+            (404, "There is no such archive."),
+            (409, "No destination can get them, or another release is running."),
+        ]);
+    api.route("POST /api/v1/release/archive/cancel", "Ends the release from an archive that this gateway runs.")
+        .json::<ReleaseResponse>()
+        .errors(&[(404, "None is running.")]);
     api.route("POST /api/v1/release/alertmanager", "Releases the records that the labels of firing alerts select.")
         .parameters::<AlertParameters>()
         .body::<AlertNotification>()

@@ -214,6 +214,14 @@ parameters!(
         pub job: Option<u64>,
     }
 
+    pub struct ArchiveReleaseParameters {
+        /// The name of the archive.
+        pub archive: String,
+        pub wanted: ReleaseSelection,
+        /// A random number. Repeat the request with it until `is_running` is false.
+        pub job: Option<u64>,
+    }
+
     pub struct AlertParameters {
         /// The time before and after the start of an alert. The default is `5m`.
         pub window: String,

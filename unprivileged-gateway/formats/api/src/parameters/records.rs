@@ -106,6 +106,8 @@ parameters!(
         pub cursor: String,
         /// `cluster` (the default), `edges` for this node and its edges, or `node`.
         pub scope: Option<Scope>,
+        /// The name of an archive, which is searched instead of the nodes.
+        pub archive: String,
     }
 
     pub struct EventsParameters {

@@ -8,7 +8,7 @@ use super::{APP, FileLabels, HOST};
 use crate::cri::Stream;
 use crate::file::LogFileInfo;
 use crate::level;
-use crate::record::Line;
+use crate::record::{Line, Record};
 use model::proto::otlp::{any_value, key_value, log_record, logs_data, resource, resource_logs, scope_logs};
 use model::wire::{put_bytes, put_varint};
 use std::sync::Arc;
@@ -84,7 +84,8 @@ pub fn resource_bytes(line: &Line<'_>, labels: &FileLabels) -> usize {
     resource(&line.source, line.stream, labels).len()
 }
 
-fn record(line: &Line<'_>, line_bytes: usize) -> Vec<u8> {
+/// Returns the `LogRecord` of a line, which is truncated to `line_bytes`.
+pub fn record(line: &Record<'_>, line_bytes: usize) -> Vec<u8> {
     let text = String::from_utf8_lossy(&line.text);
     let kept = text.get(..text.floor_char_boundary(line_bytes)).unwrap_or_default();
     let mut record = Vec::with_capacity(kept.len() + RECORD_OVERHEAD_BYTES);
@@ -116,7 +117,8 @@ fn record(line: &Line<'_>, line_bytes: usize) -> Vec<u8> {
     record
 }
 
-fn resource(source: &LogFileInfo, stream: Option<Stream>, labels: &FileLabels) -> Vec<u8> {
+/// Returns the `Resource` of the lines of one stream of a file.
+pub fn resource(source: &LogFileInfo, stream: Option<Stream>, labels: &FileLabels) -> Vec<u8> {
     let mut out = Vec::new();
     let is_written = |name: &str| source.written.iter().any(|(written, _)| model::aliases::is_same(written, name));
     let mut add = |name: &str, value: &str| {
@@ -178,7 +180,6 @@ fn key_value(name: &str, value: &str) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::Record;
     use model::envelope::FileRef;
     use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
     use prost::Message;

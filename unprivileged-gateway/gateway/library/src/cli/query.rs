@@ -109,6 +109,16 @@ pub struct Listing {
         conflicts_with = "until"
     )]
     pub follow: bool,
+    /// Search this archive of `send.archive` instead of the records that the nodes hold.
+    #[arg(
+        long,
+        value_name = "NAME",
+        env = "BULKHEAD_ARCHIVE",
+        hide_env_values = true,
+        value_parser = clap::builder::NonEmptyStringValueParser::new(),
+        conflicts_with_all = ["follow", "count_by", "local"]
+    )]
+    pub archive: Option<String>,
     /// Also print the attributes and stack traces of each record.
     #[arg(long, env = "BULKHEAD_DETAILS", hide_env_values = true, value_parser = FalseyValueParser::new())]
     pub details: bool,
@@ -178,7 +188,7 @@ pub struct LogsQuery {
         env = "BULKHEAD_PATTERNS",
         hide_env_values = true,
         value_parser = FalseyValueParser::new(),
-        conflicts_with_all = ["follow", "count_by"]
+        conflicts_with_all = ["follow", "count_by", "archive"]
     )]
     pub patterns: bool,
 }

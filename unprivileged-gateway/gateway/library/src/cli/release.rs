@@ -10,7 +10,7 @@ use std::time::Duration;
 
 #[derive(Args, Clone, Debug)]
 #[command(group(
-    ArgGroup::new("records").args(["trace", "pod", "service", "rule", "search"]).multiple(true).required(true)
+    ArgGroup::new("records").args(["trace", "pod", "service", "rule", "search", "cancel"]).multiple(true).required(true)
 ))]
 pub struct ReleaseArgs {
     /// Release the spans and log lines of this trace.
@@ -34,7 +34,7 @@ pub struct ReleaseArgs {
         value_parser = NonEmptyStringValueParser::new()
     )]
     pub service: Option<String>,
-    /// Release what this rule of `hold_back` has held, even if the rule is gone.
+    /// Release what this rule of `hold_back` has held. Only with --archive must the rule still exist.
     #[arg(
         long,
         value_name = "NAME",
@@ -63,7 +63,7 @@ pub struct ReleaseArgs {
         env = "BULKHEAD_AROUND",
         hide_env_values = true,
         value_parser = moment_ms,
-        required_unless_present_any = ["trace", "rule", "since"]
+        required_unless_present_any = ["trace", "rule", "since", "cancel"]
     )]
     pub around: Option<u64>,
     /// Start of a time range that ends now, such as 6h, 14:05 or all. --around takes precedence.
@@ -93,6 +93,25 @@ pub struct ReleaseArgs {
         value_parser = ["cluster", "edges", "node"]
     )]
     pub scope: String,
+    /// Take the records from this archive of `send.archive`, whether or not they were held back. It needs --around or
+    /// --since.
+    #[arg(
+        long,
+        value_name = "NAME",
+        env = "BULKHEAD_ARCHIVE",
+        hide_env_values = true,
+        value_parser = NonEmptyStringValueParser::new()
+    )]
+    pub archive: Option<String>,
+    /// End the release from an archive that is running.
+    #[arg(
+        long,
+        env = "BULKHEAD_CANCEL",
+        hide_env_values = true,
+        value_parser = FalseyValueParser::new(),
+        conflicts_with_all = ["trace", "pod", "service", "rule", "search", "dry_run"]
+    )]
+    pub cancel: bool,
     /// Only count the records.
     #[arg(long, env = "BULKHEAD_DRY_RUN", hide_env_values = true, value_parser = FalseyValueParser::new())]
     pub dry_run: bool,

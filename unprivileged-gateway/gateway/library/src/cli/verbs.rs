@@ -54,7 +54,8 @@ pub(super) enum CliCommand {
     /// Send the held-back records of a trace, a pod, a service, a search or a rule.
     ///
     /// Every node sends the stored records that a destination has held back with `hold_back`, or with `where` and
-    /// `release_ignores`. It skips those that it has released before. Exits with 69 if a node fails.
+    /// `release_ignores`. It skips those that it has released before, except with --archive.
+    /// Exits with 69 if a node fails.
     Release(QueryArgs<release::ReleaseArgs>),
     /// Show what each destination gets and why, and try a rule that sends less.
     ///

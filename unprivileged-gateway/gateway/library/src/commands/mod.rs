@@ -2,6 +2,7 @@
 //!
 //! [`client`] queries a running gateway, and [`text`] formats tables.
 
+mod archive_read;
 pub mod client;
 pub mod cluster;
 pub mod configuration;

@@ -107,8 +107,10 @@ fn destination_files(config: &Config, results: &mut Vec<PreflightResult>) {
         if let Some((key, tls)) = common.credential.token_server_tls() {
             client_files(&format!("{path}.{key}"), tls, results);
         }
-        for (key, file) in common.credential.files() {
-            credential(&format!("{path}.{key}"), &file, results);
+        for secret in to.secrets() {
+            if let SecretSource::File(file) = &secret.source {
+                credential(&format!("{path}.{}", secret.key), file, results);
+            }
         }
         if let Some(file) = &common.route.proxy_password_file {
             secret(&format!("{path}.proxy_password_file"), file, results);
@@ -298,11 +300,13 @@ fn backends(config: &Config) -> Vec<PreflightResult> {
     };
     let try_one = async |(name, to): (&String, DestinationRef<'_>)| {
         let trying = async {
-            match to.facts().gateway {
-                Some(gateway) => resolve(&gateway.endpoint).await,
-                None => deliver::check::try_destination(&format!("{}/{name}", to.kind()), to)
-                    .await
-                    .map_err(|e| e.to_string()),
+            let (id, facts) = (format!("{}/{name}", to.kind()), to.facts());
+            if let Some(gateway) = facts.gateway {
+                resolve(&gateway.endpoint).await
+            } else if let Some(settings) = facts.archive {
+                archive::check(&id, settings).await.map_err(|e| e.to_string())
+            } else {
+                deliver::check::try_destination(&id, to).await.map_err(|e| e.to_string())
             }
         };
         let url = config::mask_url(&to.url());

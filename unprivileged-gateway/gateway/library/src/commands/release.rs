@@ -1,9 +1,11 @@
-//! `gateway release`: makes all nodes send the held-back records of a trace, a pod, a service or a rule.
+//! `gateway release`: makes all nodes send the held-back records of a trace, a pod, a service or a rule, or
+//! makes one gateway send them from an archive.
 
 use crate::cli::Exit;
 use crate::cli::release::ReleaseArgs;
+use crate::commands::archive_read::ArchiveReport;
 use crate::commands::client::{Client, WithJson, encode};
-use crate::commands::query::{TIMEOUT, finish};
+use crate::commands::query::{Failure, TIMEOUT, finish};
 use crate::commands::text::{counted, print, printable};
 use api::{DestinationRelease, ReleaseResponse};
 use config::Config;
@@ -11,7 +13,11 @@ use std::io::{self, Write};
 
 /// Exits with 69 if a node has failed, and with 1 if the release is incomplete for another reason.
 pub fn run(config: &Config, args: &ReleaseArgs, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
-    let response: WithJson<ReleaseResponse> = match Client::new(config).and_then(|to| to.post(&path(args), TIMEOUT)) {
+    if args.archive.is_some() || args.cancel {
+        return from_archive(config, args, out, err).or_else(|failure| finish(Err(failure), err));
+    }
+    let path = format!("release?scope={}&{}", args.scope, parameters(args));
+    let response: WithJson<ReleaseResponse> = match Client::new(config).and_then(|to| to.post(&path, TIMEOUT)) {
         Ok(response) => response,
         Err(error) => return finish(Err(error.into()), err),
     };
@@ -35,23 +41,66 @@ pub fn run(config: &Config, args: &ReleaseArgs, out: &mut dyn Write, err: &mut d
     Ok(exit)
 }
 
-fn path(args: &ReleaseArgs) -> String {
+/// Follows the release until it ends. Exits with 1 if records may be missing.
+fn from_archive(
+    config: &Config,
+    args: &ReleaseArgs,
+    out: &mut dyn Write,
+    err: &mut dyn Write,
+) -> Result<Exit, Failure> {
+    let path = match &args.archive {
+        _ if args.cancel => "release/archive/cancel".to_owned(),
+        _ if args.around.or(args.since).is_none() => {
+            return Err(Failure::Other("a release from an archive needs a time range; add --around or --since".into()));
+        }
+        name => {
+            let (name, job) = (encode(name.as_deref().unwrap_or_default()), store::release::new_job());
+            format!("release/archive?archive={name}&job={job}&{}", parameters(args))
+        }
+    };
+
+    let client = Client::new(config)?;
+    if !args.dry_run && !args.cancel {
+        writeln!(err, "note: a release outlasts this command and a restart; `gateway release --cancel` ends it")?;
+    }
+    let mut report = ArchiveReport::new();
+    let mut response: WithJson<ReleaseResponse> = client.post(&path, TIMEOUT)?;
+    let mut warned = 0;
+    loop {
+        let ReleaseResponse { logs, spans, is_running, archive, warnings, waits_for, .. } = &response.body;
+        for warning in warnings.iter().skip(std::mem::replace(&mut warned, warnings.len())) {
+            writeln!(err, "warning: {}", printable(warning, 1_000))?;
+        }
+        report.add(&archive.clone().unwrap_or_default(), err)?;
+        if !is_running || args.cancel {
+            break;
+        }
+        let waiting = waits_for.as_ref().map(|why| format!("; waiting, because {}", printable(why, 1_000)));
+        report.progress(&format!("found {}{}", counted(logs + spans, "record"), waiting.unwrap_or_default()), err)?;
+
+        response = client.post(&path, TIMEOUT)?;
+    }
+
+    print(&response, args.format, |response, out| print_destinations(response, args.dry_run, out), out)?;
+    report.finish(err)?;
+    let ReleaseResponse { logs, spans, nodes, .. } = &response.body;
+    match nodes.iter().find_map(|node| node.error.as_ref()) {
+        _ if args.cancel => Ok(writeln!(err, "note: cancelled the rest of the release").map(|()| Exit::Success)?),
+        Some(error) => Err(Failure::Other(printable(error, 1_000))),
+        None if report.has_gaps() => Err(Failure::Other("the records of the skipped objects are missing".into())),
+        None if logs + spans == 0 => {
+            let help = "a destination's `where` applies too, and the newest records are not archived yet";
+            Ok(writeln!(err, "note: no record in the archive matches; {help}").map(|()| Exit::Success)?)
+        }
+        None => Ok(Exit::Success),
+    }
+}
+
+fn parameters(args: &ReleaseArgs) -> String {
     let ReleaseArgs {
-        trace,
-        pod,
-        service,
-        rule,
-        search,
-        namespace,
-        around,
-        since,
-        window,
-        destination,
-        scope,
-        dry_run,
-        ..
+        trace, pod, service, rule, search, namespace, around, since, window, destination, dry_run, ..
     } = args;
-    let mut path = format!("release?scope={scope}&dry_run={dry_run}");
+    let mut path = format!("dry_run={dry_run}");
     let names = [
         ("trace_id", trace),
         ("pod", pod),
@@ -68,7 +117,7 @@ fn path(args: &ReleaseArgs) -> String {
     path
 }
 
-fn summary(response: &ReleaseResponse, is_dry_run: bool, out: &mut dyn Write) -> io::Result<()> {
+fn print_destinations(response: &ReleaseResponse, is_dry_run: bool, out: &mut dyn Write) -> io::Result<()> {
     let verb = if is_dry_run { "would release" } else { "released" };
     let rows = response.destinations.iter().filter(|row| row.logs + row.spans > 0);
     for DestinationRelease { destination, logs, spans } in rows {
@@ -76,6 +125,11 @@ fn summary(response: &ReleaseResponse, is_dry_run: bool, out: &mut dyn Write) ->
         let records: Vec<String> = numbers.map(|(number, noun)| counted(number, noun)).collect();
         writeln!(out, "{verb} {} to {}", records.join(" and "), printable(destination, 200))?;
     }
+    Ok(())
+}
+
+fn summary(response: &ReleaseResponse, is_dry_run: bool, out: &mut dyn Write) -> io::Result<()> {
+    print_destinations(response, is_dry_run, out)?;
     if response.released_earlier > 0 {
         writeln!(out, "skipped {} that the destination has got already", counted(response.released_earlier, "record"))?;
     } else if response.logs + response.spans == 0 {

@@ -9,6 +9,7 @@
 use super::derived_metrics::DerivedMetrics;
 use crate::events::EventSettings;
 use crate::status::Status;
+use archive::{ArchiveServices, ArchiveSettings};
 use component::{Components, Endpoint, STOP_TIMEOUT, StartError, Supervisor, Threads};
 use config::{Config, ServiceGraph, SpanMetrics, Stage};
 use deliver::{DeliveryServices, DeliverySettings, SamplerSettings};
@@ -68,6 +69,7 @@ impl SharedServices {
         let Storage { store, intake, releases, offers, containers, .. } = storage;
         let mut all = Components::default();
         all.add(DeliverySettings::all(config), &DeliveryServices::new(store.clone(), offers.clone(), budget.clone()));
+        all.add(ArchiveSettings::all(config), &ArchiveServices { store: store.clone(), objects: None });
         all.add(SamplerSettings::all(config), releases);
         let transport = Arc::new(Quic { queries: queries.clone(), telemetry: self.telemetry.clone() });
         all.add(EdgeSettings::all(config), &EdgeServices { store: store.clone(), transport });
@@ -256,6 +258,9 @@ async fn drain_destinations(store: &Store) {
         request_sync(log, usize::MAX);
     }
     while store.logs().any(has_records_to_drain) {
+        for shard in store.logs() {
+            hurry_destinations(shard);
+        }
         tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
     }
 }
@@ -264,6 +269,14 @@ async fn drain_destinations(store: &Store) {
 fn request_sync(shard: &SignalLog, pending_bytes: usize) {
     let is_urgent = true;
     shard.committer.wake(pending_bytes, is_urgent);
+}
+
+/// Ends the waiting of the destinations that hold their records on purpose, if those are few.
+fn hurry_destinations(shard: &SignalLog) {
+    let awaited = shard.log.stats().destinations.into_iter().filter(|it| is_worth_waiting_for(shard, it));
+    for ledger in awaited.filter_map(|destination| shard.ledger(&destination.id)) {
+        ledger.hurry();
+    }
 }
 
 fn has_records_to_drain(shard: &SignalLog) -> bool {

@@ -48,8 +48,9 @@ fn the_variables_of_the_webhook_are_defaults() {
     let from_variables = azure("workload_identity: {}", &WEBHOOK);
     assert_eq!(from_variables.token_url(), "https://login.microsoftonline.us/tenant/oauth2/v2.0/token");
     assert_eq!(from_variables.scope(), "https://monitor.azure.us//.default");
-    let files = Credential::AzureAd(Box::new(from_variables)).files();
-    assert_eq!(files, [("azuread.workload_identity.token_file_path", "/mounted/token".into())]);
+    let [secret] = &Credential::AzureAd(Box::new(from_variables)).secrets()[..] else { panic!("it has one secret") };
+    assert_eq!(secret.key, "azuread.workload_identity.token_file_path");
+    assert_eq!(secret.source, crate::SecretSource::File("/mounted/token".into()));
 
     let written = azure("cloud: AzureChina, workload_identity: { tenant_id: mine }", &WEBHOOK);
     assert_eq!(written.token_url(), "https://login.chinacloudapi.cn/mine/oauth2/v2.0/token");

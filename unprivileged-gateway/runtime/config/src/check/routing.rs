@@ -159,7 +159,10 @@ fn check_hold_back(config: &Config, checker: &mut Checker<'_>, path: &str, to: D
         if !to.signals().contains(&signal) {
             let message = format!("`{at}` has no effect, because the destination gets no {signal}");
             checker.error(&format!("{at}.signal"), message, "name one of its signals");
-        } else if signal != Signal::Metrics && config.storage.retain.get(&signal).is_none_or(Duration::is_zero) {
+        } else if signal != Signal::Metrics
+            && config.storage.retain.get(&signal).is_none_or(Duration::is_zero)
+            && config.send.complete_archive(to, signal).is_none()
+        {
             let message = format!("the {signal} that `{at}` holds back are deleted before they can be released");
             checker.warning(&at, message, format!("set `storage.retain.{signal}` to a duration such as 6h"));
         }

@@ -115,6 +115,11 @@ pub struct LokiLimits {
     #[serde(with = "unit::duration")]
     #[schemars(with = "DurationText")]
     pub stream_patience: Duration,
+    /// The age of the oldest line that this Loki accepts, which is its `reject_old_samples_max_age`. A release from an
+    /// archive refuses to send older lines.
+    #[serde(with = "unit::duration")]
+    #[schemars(with = "DurationText")]
+    pub age: Duration,
 }
 
 impl Default for LokiLimits {
@@ -127,6 +132,7 @@ impl Default for LokiLimits {
             metadata: 64 * 1024,
             metadata_entries: 128,
             stream_patience: Duration::from_secs(600),
+            age: Duration::from_secs(7 * 86_400),
         }
     }
 }

@@ -3,6 +3,7 @@
 //! Each kind is one file, and one row of the table below, from which these types are generated. Its settings implement
 //! [`KindSettings`]. A kind is a string only in the WAL and in JSON.
 
+pub mod archive;
 mod checks;
 pub mod edge;
 pub mod loki;
@@ -17,7 +18,7 @@ pub use settings::{Facts, KindFacts};
 
 use crate::checker::Checker;
 use crate::routing::{Routing, TenantChoice};
-use crate::{Common, TailSampling, Tenant};
+use crate::{Common, CredentialSecret, TailSampling, Tenant};
 use logs::chunk::FileLabels;
 use model::destination::DestinationClass;
 use model::signal::Signal;
@@ -39,6 +40,8 @@ table::destination_kinds! {
     prometheus: Prometheus(prometheus::Offer),
     /// Other gateways that receive records of any signal over QUIC, by name.
     edge: Edge(edge::EdgeDestination),
+    /// Archives of log lines and spans in Azure Blob Storage, S3 or a directory, by name (docs/guides/archive.md).
+    archive: Archive(archive::Archive),
 }
 
 impl DestinationKind {
@@ -73,6 +76,11 @@ impl<'a> DestinationRef<'a> {
 
     pub fn common(self) -> &'a Common {
         self.facts().common
+    }
+
+    /// Returns the secrets of its credential, and those that only its kind has.
+    pub fn secrets(self) -> Vec<CredentialSecret> {
+        [self.common().credential.secrets(), self.settings().own_secrets()].concat()
     }
 
     /// The signals that the destination receives.

@@ -1,8 +1,8 @@
 //! What a kind of destination says about itself. Code outside a kind asks for these facts, and never for its name.
 
-use super::{edge::EdgeDestination, loki::Loki, prometheus::Offer, remote_write::RemoteWrite};
+use super::{archive::Archive, edge::EdgeDestination, loki::Loki, prometheus::Offer, remote_write::RemoteWrite};
 use crate::checker::Checker;
-use crate::{Common, TailSampling, Tenant};
+use crate::{Common, CredentialSecret, TailSampling, Tenant};
 use model::destination::{DestinationClass, ExportProtocol};
 use model::signal::Signal;
 use std::time::Duration;
@@ -20,6 +20,11 @@ pub(super) trait KindSettings {
 
     /// Returns the addresses as they are configured, and the common settings. Their secrets are masked.
     fn secret_parts(&mut self) -> (Vec<&mut String>, &mut Common);
+
+    /// Returns the secrets that are no part of [`Common`].
+    fn own_secrets(&self) -> Vec<CredentialSecret> {
+        Vec::new()
+    }
 
     /// Validates what is particular to the kind. `path` is the key of the destination.
     fn check(&self, checker: &mut Checker<'_>, path: &str);
@@ -65,6 +70,8 @@ pub struct Facts<'a> {
     pub offer: Option<&'a Offer>,
     /// The settings of a [`DestinationClass::Gateway`].
     pub gateway: Option<&'a EdgeDestination>,
+    /// The settings with which its records are written as objects, and are read again.
+    pub archive: Option<&'a Archive>,
 }
 
 impl<'a> Facts<'a> {
@@ -85,6 +92,7 @@ impl<'a> Facts<'a> {
             series_writer: None,
             offer: None,
             gateway: None,
+            archive: None,
         }
     }
 }

@@ -176,13 +176,23 @@ impl Hiding {
         drop(current);
 
         let Some(signal) = signal_of(log) else { return items::hide_frame(&stages, frame) };
+        self.hide_by_mark(&stages, signal, frame)
+    }
+
+    /// Like [`Hiding::hide`], for a frame that has no position in a WAL.
+    pub(crate) fn hide_by_mark(
+        &self,
+        stages: &Stages,
+        signal: Signal,
+        frame: &Frame,
+    ) -> Result<Option<Frame>, CannotHide> {
         if stages.hiding.marks.of(signal).is_empty() {
             return Ok(None);
         }
         // A later version has written a frame that cannot be opened, and the encoder quarantines it.
         let Ok(decoded) = frame_codec::open(frame) else { return Ok(None) };
         let passed = decoded.intake_meta.hidden.as_deref().unwrap_or(self.implied_mark(signal, frame));
-        let edited = edited(&stages, signal, passed, &decoded)?;
+        let edited = edited(stages, signal, passed, &decoded)?;
         Ok(edited.map(|edited| frame_codec::with_content(frame, &edited)))
     }
 }

@@ -121,6 +121,7 @@ pub struct Ledger {
     /// The checkpoints of the destination's encoders need no frame before this one.
     state_saved_upto: AtomicU64,
     save_requested: tokio::sync::Notify,
+    hurried: tokio::sync::Notify,
     reader: Mutex<CurrentReader>,
     /// The last time at which the delivery loop did something, or the later one for which it has planned an attempt.
     active_until: Mutex<Instant>,
@@ -162,6 +163,7 @@ impl Ledger {
             unfinished_seq: AtomicU64::default(),
             state_saved_upto: u64::MAX.into(),
             save_requested: tokio::sync::Notify::new(),
+            hurried: tokio::sync::Notify::new(),
             reader: Mutex::new(CurrentReader::after(counted.upto)),
             active_until: Mutex::new(telemetry::now()),
         }
@@ -389,6 +391,15 @@ impl Ledger {
     /// Resolves when a purge waits for the encoders' state.
     pub async fn save_requested(&self) {
         self.save_requested.notified().await;
+    }
+
+    /// Asks a destination that lets records wait on purpose to send them now.
+    pub fn hurry(&self) {
+        self.hurried.notify_one();
+    }
+
+    pub async fn hurried(&self) {
+        self.hurried.notified().await;
     }
 
     /// Asks the delivery loop to quarantine the records that the destination currently fails on.

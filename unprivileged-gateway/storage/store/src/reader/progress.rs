@@ -147,6 +147,15 @@ impl ProgressFiles {
         self.disk.replace_file(&format!("{}.json", self.stem), &serde_json::to_vec(progress)?, Durability::Cached)
     }
 
+    /// Returns what an archive has saved about its last batch.
+    pub fn read_plan<T: Default + serde::de::DeserializeOwned>(&self) -> io::Result<T> {
+        self.read_json("plan")
+    }
+
+    pub fn write_plan(&self, plan: &impl Serialize) -> io::Result<()> {
+        self.disk.replace_file(&format!("{}.plan", self.stem), &serde_json::to_vec(plan)?, Durability::Synced)
+    }
+
     /// Returns the end of the backlog that the destination last had when any of it was handed over to another member.
     pub fn handed_over_upto(&self) -> io::Result<u64> {
         self.read_json("handed")

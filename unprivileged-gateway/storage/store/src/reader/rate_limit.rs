@@ -26,7 +26,7 @@ impl RateLimit {
         self.paid_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn time_of(&self, bytes: u64) -> Duration {
+    pub fn time_of(&self, bytes: u64) -> Duration {
         Duration::from_secs_f64(bytes as f64 / self.bytes_per_s as f64)
     }
 

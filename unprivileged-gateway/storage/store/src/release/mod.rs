@@ -10,6 +10,7 @@
 //! Invariants: one release runs at a time, and a record is reported only after its copy is synced. A release runs on a
 //! thread of its own, and continues if its client goes away.
 
+mod archived;
 mod notes;
 pub(crate) mod past;
 pub mod sampling;
@@ -17,6 +18,7 @@ pub(crate) mod search;
 mod target;
 
 pub use crate::recipient::{Recipient, forwarded, is_copy};
+pub use archived::{ArchivedCopy, ArchivedRelease};
 pub use past::{AppliedRules, PastRules, Timeline};
 pub use process::release::{Selection, trace_id};
 
@@ -37,7 +39,8 @@ const RUNNING_MAX: usize = 16;
 /// The number of releases whose results are kept for the nodes that ask again.
 const REMEMBERED_MAX: usize = 256;
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// A release from an archive stores it, so the names of the fields must not change.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct ReleaseRequest {
     pub selection: Selection,
     /// The only destination as `KIND/NAME`, or an empty string for all that hold records back.

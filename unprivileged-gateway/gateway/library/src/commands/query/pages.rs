@@ -5,6 +5,7 @@
 
 use super::{Failure, TIMEOUT, parameter, parameters, time, unknown_service};
 use crate::cli::query::Listing;
+use crate::commands::archive_read::ArchiveReport;
 use crate::commands::client::{Client, WithJson, encode};
 use crate::commands::text::{counted, printable};
 use api::{FieldsResponse, SearchPage, SearchTerms, Searched, StoredPage};
@@ -63,7 +64,7 @@ fn note_deleted(searched: &Searched, err: &mut dyn Write) -> io::Result<()> {
 
 fn from_stored<T: Default>(page: StoredPage<T>) -> SearchPage<T> {
     let StoredPage { records, next, has_more, unreadable, held_since_ms, nodes } = page;
-    let searched = Searched { has_more, unreadable, deleted_before_ms: held_since_ms, nodes, reached_ms: 0 };
+    let searched = Searched { has_more, unreadable, deleted_before_ms: held_since_ms, nodes, ..Searched::default() };
     SearchPage { records, next, searched }
 }
 
@@ -134,6 +135,18 @@ pub(super) fn each_page<T: DeserializeOwned + Default>(
     fetch(client, &with(format!("from_ms={}", now_ms + 1)), listing, None, err, |records| on_page(&records))
 }
 
+fn finish_archive(report: &ArchiveReport, has_any: bool, err: &mut dyn Write) -> Result<(), Failure> {
+    report.finish(err)?;
+    if report.has_gaps() {
+        return Err(Failure::Other("the records of the skipped objects are missing".into()));
+    }
+    if has_any {
+        return Ok(());
+    }
+    let help = "widen the range with --since; the newest records reach the archive only after its `close_after`";
+    Err(Failure::Other(format!("no records match; {help}")))
+}
+
 /// With `last`, only that many records are fetched, newest first.
 fn fetch<T: DeserializeOwned + Default>(
     client: &Client,
@@ -144,7 +157,9 @@ fn fetch<T: DeserializeOwned + Default>(
     mut on_page: impl FnMut(Vec<WithJson<T>>) -> Result<bool, Failure>,
 ) -> Result<(), Failure> {
     let order = if last.is_some() { "newest" } else { "oldest" };
-    let path = format!("{path}&{}", filters(listing));
+    let mut path = format!("{path}&{}", filters(listing));
+    path.extend(listing.archive.iter().map(|name| format!("&archive={}", encode(name))));
+    let mut report = ArchiveReport::new();
     let mut wanted = last.unwrap_or(usize::MAX);
     let mut cursor = String::new();
     let mut has_any = false;
@@ -165,6 +180,13 @@ fn fetch<T: DeserializeOwned + Default>(
         cursor = encode(&next);
         wanted = wanted.saturating_sub(records.len());
         has_any |= on_page(records)?;
+        if let Some(read) = &searched.archive {
+            report.add(read, err)?;
+            if !searched.has_more || wanted == 0 {
+                return finish_archive(&report, has_any, err);
+            }
+            report.progress(&format!("the search has reached {}", time(searched.reached_ms)), err)?;
+        }
         match (searched.has_more && wanted > 0, listing.follow) {
             (true, _) => {}
             // The route responds at once when it has no new records, so the next request waits.

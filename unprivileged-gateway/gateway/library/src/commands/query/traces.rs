@@ -133,7 +133,7 @@ pub(super) fn show(
 
     let ended_ms = trace.iter().map(|span| span.end / 1_000_000).min();
     tree(trace, out)?;
-    if let Some((id, ended_ms)) = id.zip(ended_ms) {
+    if let Some((id, ended_ms)) = id.zip(ended_ms).filter(|_| listing.archive.is_none()) {
         let path = format!("sampling/trace?trace_id={id}&ended_ms={ended_ms}");
         // The trace has been printed, so the command succeeds without the decisions too.
         let lines = match client.get::<TraceDecisions>(&path, TIMEOUT) {

@@ -245,6 +245,10 @@ fn print_usage(usage: &UsageCauses, limit: usize, out: &mut dyn Write) -> io::Re
             writeln!(out)?;
             print_causes(flow, causes.iter().take(limit), out)?;
         }
+        if let Some(archive) = flow.archive.as_deref().map(shown) {
+            let advice = "`gateway usage ID --try hold` holds a row back and loses nothing";
+            writeln!(out, "\nnote: the archive {archive} gets all of these records, so {advice}")?;
+        }
         writeln!(out)?;
     }
     print_savings(usage, out)?;
@@ -280,6 +284,7 @@ fn print_cause(flow: &UsageFlow, cause: &UsageCause, out: &mut dyn Write) -> io:
     }
     for action in &cause.actions {
         let effect = match action.as_str() {
+            "hold" if flow.archive.is_some() => "keep it on the disk and in the archive only",
             "hold" => "keep it on the disk only",
             "sample" => "send a share of it, and keep the rest on the disk",
             "count" => "send a metric in its place, and keep it on the disk",

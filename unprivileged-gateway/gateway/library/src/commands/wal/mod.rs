@@ -121,6 +121,9 @@ fn perform(loaded: &Loaded, command: &WalCommand, out: &mut dyn Write, err: &mut
             let response: api::SignalPurgeResponse =
                 source.post(&format!("purge?signal={signal}&scope={scope}&confirm={yes}"))?;
             output::signal_purged(&response, out)?;
+            if loaded.config.send.all().any(|(_, to)| to.facts().archive.is_some()) {
+                writeln!(err, "note: a purge changes no archive; only a stage `redact` hides what is read of one")?;
+            }
             let is_incomplete = |node: &api::NodePurge| node.error.is_some() || *yes && node.purged.kept_records > 0;
             return Ok(if response.nodes.iter().any(is_incomplete) { Exit::Failed } else { Exit::Success });
         }
