@@ -15,6 +15,7 @@ pub(crate) enum DestinationKind {
     Pyroscope,
     /// A listener that offers series for scraping.
     Prometheus,
+    Archive,
 }
 
 impl DestinationKind {
@@ -26,7 +27,13 @@ impl DestinationKind {
             DestinationKind::Otlp => "otlp",
             DestinationKind::Pyroscope => "pyroscope",
             DestinationKind::Prometheus => "prometheus",
+            DestinationKind::Archive => "archive",
         }
+    }
+
+    /// Whether its key `signals` says what it gets.
+    pub(crate) const fn lists_signals(self) -> bool {
+        matches!(self, DestinationKind::Otlp | DestinationKind::Archive)
     }
 }
 
@@ -63,20 +70,20 @@ pub(crate) struct Destination {
 }
 
 impl Destination {
-    /// Returns a destination for all that its kind takes. One for OTLP has no signal yet.
+    /// Returns a destination for all that its kind takes. One for OTLP or an archive has no signal yet.
     pub(crate) fn new(kind: DestinationKind, name: &str, at: Position, keys: Map) -> Destination {
         let signals = match kind {
             DestinationKind::Loki => vec![Signal::Logs],
             DestinationKind::RemoteWrite | DestinationKind::Prometheus => vec![Signal::Metrics],
             DestinationKind::Pyroscope => vec![Signal::Profiles],
-            DestinationKind::Otlp => Vec::new(),
+            DestinationKind::Otlp | DestinationKind::Archive => Vec::new(),
         };
         Destination {
             id: DestinationId { kind, name: name.to_owned() },
             at,
             section: Section::new(keys),
             signals,
-            has_series: kind != DestinationKind::Otlp,
+            has_series: !kind.lists_signals(),
             addresses: Vec::new(),
             is_open: false,
             tests: Tests::new(),

@@ -1,8 +1,6 @@
 //! Writes a completed graph as the document `gateway.yaml`. It takes no decisions, and reports nothing.
 
-use crate::graph::{
-    Action, Destination, DestinationKind, Graph, Section, Step, Test, as_label, exactly, parse_section,
-};
+use crate::graph::{Action, Destination, Graph, Section, Step, Test, as_label, exactly, parse_section};
 use crate::yaml_output::{Map, Yaml};
 
 const ORDER: [&str; 15] = [
@@ -76,7 +74,7 @@ fn put_section(out: &mut Map, path: &[&str], Section { keys, notes }: Section) {
 fn destination(destination: &Destination) -> Section {
     let mut section = destination.section.clone();
     let keys = &mut section.keys;
-    if destination.id.kind == DestinationKind::Otlp {
+    if destination.id.kind.lists_signals() {
         keys.put("signals", Yaml::List(destination.signals.iter().map(Yaml::word).collect()));
         keys.put_if_set("series", destination.has_series.then(|| Yaml::word(true)));
     }

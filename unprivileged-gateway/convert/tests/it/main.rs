@@ -4,6 +4,7 @@
 //! Expected results are next to their inputs; run with `BULKHEAD_REGENERATE=1` after a change and review the diff.
 
 mod accounting;
+mod archives;
 mod azure;
 mod beside;
 mod collector;

@@ -1,6 +1,6 @@
 //! Converts the Collector's exporters that are built in, with the extensions that authenticate them.
 
-use super::{LOCAL, kind, stem};
+use super::{LOCAL, archives, kind, stem};
 use crate::conversion::{Conversion, SourceSection};
 use crate::features::access::SENDING;
 use crate::features::{access, listener, otlp};
@@ -68,6 +68,7 @@ pub(super) fn exporter(
             add_destination(conversion, part, Destination::new(DestinationKind::Prometheus, &stem(name), part.at, out));
             return true;
         }
+        kind if archives::KINDS.contains(&kind) => return archives::exporter(conversion, part, kind, &of_otlp),
         local if LOCAL.contains(&local) => {
             part.body.mark_all_used();
             conversion.graph.local_view.get_or_insert_default();

@@ -3,6 +3,7 @@
 //! A component that no pipeline uses is skipped. Each exporter gets only the receivers of its pipelines. Receivers and
 //! exporters that are not built in stay in a Collector [`beside`] the gateway.
 
+mod archives;
 mod beside;
 mod exporters;
 mod pipelines;

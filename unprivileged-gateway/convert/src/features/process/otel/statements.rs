@@ -31,7 +31,7 @@ impl ProcessorContext<'_> {
         let destinations = &conversion.graph.destinations;
         let has_labels = self.signal == Signal::Logs
             && destinations.of(DestinationKind::Loki).next().is_some()
-            && destinations.of(DestinationKind::Otlp).all(|to| !to.signals.contains(&Signal::Logs));
+            && destinations.all().iter().all(|to| !to.id.kind.lists_signals() || !to.signals.contains(&Signal::Logs));
         let mut copies = 0;
         for group in all.iter_mut().filter(|_| has_labels) {
             copies += group.statements.extract_if(.., |(_, text)| text.plain().is_some_and(copies_a_name)).count();
