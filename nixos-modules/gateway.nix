@@ -100,13 +100,23 @@ let
   handOverPort = lib.defaultTo 7947 (cluster.hand_over_port or null);
   storagePath = lib.defaultTo "/var/lib/bulkhead" cfg.settings.storage.path;
 
-  # The files with the secrets of edges, by their keys in `settings`.
-  edgeSecrets =
+  archives = lib.defaultTo { } (cfg.settings.send.archive or null);
+  directoryOf = archive: lib.defaultTo [ ] (builtins.match "file://(/[^$]+)" (toString (archive.url or "")));
+  # With `-`, a directory that is missing stops only its archive.
+  writablePath = path: builtins.toJSON "-${lib.replaceStrings [ "%" ] [ "%%" ] path}";
+
+  # The files with the secrets of edges and archives, by their keys in `settings`.
+  secretFiles =
     { "receive.edge.join.key_file" = edge.join.key_file or null; }
     // lib.concatMapAttrs (name: to: {
       "send.edge.${name}.join_token_file" = to.join_token_file or null;
       "send.edge.${name}.proxy_password_file" = to.proxy_password_file or null;
-    }) (lib.defaultTo { } (cfg.settings.send.edge or null));
+    }) (lib.defaultTo { } (cfg.settings.send.edge or null))
+    // lib.concatMapAttrs (name: to: {
+      "send.archive.${name}.account_key_file" = to.account_key_file or null;
+      "send.archive.${name}.sas_file" = to.sas_file or null;
+      "send.archive.${name}.aws.secret_access_key_file" = to.aws.secret_access_key_file or null;
+    }) archives;
 
   # Returns the names of the credentials whose files a value of `settings` refers to.
   credentialsIn =
@@ -149,7 +159,7 @@ let
   ];
   clusterKeys = [ "http[.]listen" "cluster([.](enabled|listen|transport|hand_over_port))?" ];
   keysOfUnit =
-    [ "scrape[.]containers" ]
+    [ "scrape[.]containers" "send[.]archive[.][^.]+[.]url" ]
     ++ lib.optionals (cfg.openFirewall != false || hasPrivilegedPort) listenerKeys
     ++ lib.optionals (opensCluster || hasPrivilegedPort) clusterKeys;
   isOfUser = definition: dirOf (toString definition.file) != toString ./.;
@@ -337,7 +347,8 @@ in
             description = ''
               The destinations, by kind and name. An entry of `edge` without `tls` gets its certificate from `sudo
               gateway join TOKEN`, or from its `join_token_file`. Pass that file and `proxy_password_file` with
-              `credentials`.
+              `credentials`, as the secrets of an `archive`. The directory of an archive must belong to the user
+              `bulkhead-gateway`.
             '';
           };
           local_view = mkOption {
@@ -358,8 +369,8 @@ in
       example = lib.literalExpression "./gateway.yaml";
       description = ''
         The configuration file. Set this to use your own file instead of `settings`. Then `settings` may only repeat
-        what the module must know of that file: the addresses for the firewall, a port below 1024, and
-        `scrape.containers = { }`.
+        what the module must know of that file: the addresses for the firewall, a port below 1024, the `url` of an
+        archive in a directory, and `scrape.containers = { }`.
       '';
     };
 
@@ -455,7 +466,7 @@ in
         message =
           "services.bulkhead.gateway.settings.${key} is a file in the Nix store, which every user can read: "
           + "name the file in `credentials`, and write \"/run/credentials/bulkhead-gateway.service/NAME\" here";
-      }) edgeSecrets
+      }) secretFiles
       ++ [
         {
           assertion = ignoredKeys == [ ];
@@ -568,6 +579,7 @@ in
         EnvironmentFile = lib.optional (cfg.environmentFile != null) cfg.environmentFile;
         StateDirectory = "bulkhead";
         StateDirectoryMode = "0700";
+        ReadWritePaths = map writablePath (lib.concatMap directoryOf (lib.attrValues archives));
         AmbientCapabilities = capabilities;
         CapabilityBoundingSet = capabilities;
         # These groups give access to the probe socket and the journal.

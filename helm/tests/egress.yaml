@@ -23,6 +23,19 @@
   rules:
     - ports: [ { port: 443, protocol: TCP } ]
     - { to: [ { ipBlock: { cidr: 10.1.2.3/32 } } ], ports: [ { port: 3128, protocol: TCP } ] }
+- send: { archive: { a: { url: "az://telemetry/a", account: shop, azuread: { managed_identity: {} } } } }
+  rules:
+    - ports: [ { port: 443, protocol: TCP } ]
+    - { to: [ { ipBlock: { cidr: 169.254.169.254/32 } } ], ports: [ { port: 80, protocol: TCP } ] }
+- send:
+    archive:
+      a: { url: "file:///archive" }
+      b: { url: "s3://b", endpoint: "http://s3.store.svc:8333", aws: { access_key_id: a, secret_access_key_file: b } }
+  rules: [ { to: [ { namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: store } } } ] } ]
+- send: { archive: { a: { url: "s3://b", endpoint: "http://10.1.2.3:8333" } } }
+  rules:
+    - ports: [ { port: 443, protocol: TCP } ]
+    - { to: [ { ipBlock: { cidr: 10.1.2.3/32 } } ], ports: [ { port: 8333, protocol: TCP } ] }
 - scrape: { static: { a: { targets: [ "db.shop.svc:9187" ] } }, annotated_pods: {}, kubernetes: { a: { role: node } } }
   rules:
     - to: [ { namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: shop } } } ]

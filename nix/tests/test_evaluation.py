@@ -542,6 +542,15 @@ class Modules(unittest.TestCase):
             unit = self.unit(settings, "bulkhead-gateway.service")
             self.assertIn("AmbientCapabilities=CAP_NET_BIND_SERVICE", unit, key)
 
+    def test_only_the_directory_of_an_archive_becomes_writable(self):
+        settings = """{ services.bulkhead.gateway = { enable = true; settings.send.archive = {
+            disk.url = "file:///srv/100% of it";
+            blob = { url = "az://a"; account = "b"; sas_file = "/run/credentials/bulkhead-gateway.service/sas"; };
+        }; credentials.sas = "/run/secrets/sas"; }; }"""
+        unit = self.nix.module(settings)["units"]["bulkhead-gateway.service"].splitlines()
+        paths = [line for line in unit if line.startswith("ReadWritePaths")]
+        self.assertEqual(paths, ['ReadWritePaths="-/srv/100%% of it"'])
+
     def test_the_check_passes_with_a_warning_for_a_misspelled_null(self):
         for key in ("journal", "jornal"):
             settings = f"{{ services.bulkhead = {{ enable = true; gateway.settings.logs.{key} = null; }}; }}"

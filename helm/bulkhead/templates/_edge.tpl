@@ -51,7 +51,7 @@ pods' destinations for the signals of the collectors differ from the shared ones
 {{- /* The collectors' own metrics are welcome at any backend, because the alerts need them. */ -}}
 {{- if omit ($collector.scrape | default dict) "self" }}{{ $signals = append $signals "metrics" }}{{ end -}}
 {{- if $collector.receive }}{{ $signals = list "logs" "metrics" "traces" "profiles" }}{{ end -}}
-{{- $usual := dict "loki" (list "logs") "remote_write" (list "metrics") "prometheus" (list "metrics") "pyroscope" (list "profiles") "otlp" (list "logs" "metrics" "traces") "edge" (list "logs" "metrics" "traces" "profiles") -}}
+{{- $usual := dict "loki" (list "logs") "remote_write" (list "metrics") "prometheus" (list "metrics") "pyroscope" (list "profiles") "archive" (list "logs" "traces") "otlp" (list "logs" "metrics" "traces") "edge" (list "logs" "metrics" "traces" "profiles") -}}
 {{- $why := "" -}}
 {{- range $kind, $destinations := (.gateway).send -}}
 {{- range $name, $destination := $destinations -}}

@@ -61,6 +61,18 @@ hosts, so they allow their port on any address.
 {{- end }}
 {{- end -}}
 
+{{/* Called with a dict of `root` and `client`, which is an entry of `send.archive`. Its `url` names no host. */}}
+{{- define "bulkhead.egressOfArchive" -}}
+{{- if not (hasPrefix "file:" (toString .client.url)) -}}
+{{- $client := merge (omit .client "url") (dict "endpoint" "https://public.cloud.invalid") -}}
+{{- /* Without an access key, a web identity may be exchanged. */ -}}
+{{- if and (hasPrefix "s3:" (toString .client.url)) (not (.client.aws).access_key_id) -}}
+{{- $_ := set $client "url" ((.client.aws).sts_endpoint | default "https://public.cloud.invalid") -}}
+{{- end }}
+{{ include "bulkhead.egressOfClient" (dict "root" .root "client" $client) }}
+{{- end }}
+{{- end -}}
+
 {{/* Called with a dict of `root` and `component`. The list may repeat rules. */}}
 {{- define "bulkhead.egress" -}}
 {{- $root := .root -}}
@@ -80,7 +92,8 @@ hosts, so they allow their port on any address.
 {{- range $kind, $destinations := $config.send }}
 {{- range $destinations }}
 {{- if not (hasPrefix (include "bulkhead.replicasHost" $root) (toString .endpoint)) }}
-{{ include (ternary "bulkhead.egressOfEdge" "bulkhead.egressOfClient" (eq $kind "edge")) (dict "root" $root "client" .) }}
+{{- $ofKind := get (dict "edge" "bulkhead.egressOfEdge" "archive" "bulkhead.egressOfArchive") $kind }}
+{{ include ($ofKind | default "bulkhead.egressOfClient") (dict "root" $root "client" .) }}
 {{- end }}
 {{- end }}
 {{- end }}
