@@ -49,6 +49,22 @@ need_chart_tools() {
     need_conda helm kubernetes-helm
 }
 
+need_s3() {
+    need_conda weed seaweedfs
+    need_conda rclone rclone
+}
+
+need_archive_tools() {
+    local azurite=$CARGO_TARGET_DIR/tools/azurite
+    need_python unprivileged-gateway/tests/archive/requirements.txt || fail "DuckDB cannot be installed"
+    need openssl openssl "the tests' certificates"
+    need_journal_remote
+    need_s3
+    PATH=$PATH:$azurite/node_modules/.bin
+    command -v azurite-blob >/dev/null ||
+        { need_node && npm install --prefix "$azurite" --no-audit --no-fund --loglevel=error azurite@3.38.0; }
+}
+
 build_tests() {
     say "building with the profile $TEST_PROFILE"
     cargo test --locked --workspace --profile "$TEST_PROFILE" --no-run --tests 2>&1 | grep -v '^ *Executable '

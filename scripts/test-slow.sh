@@ -8,7 +8,8 @@ ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/suites.sh"
 cd "$ROOT" || exit 1
 
-STEPS=(scenarios crates stacks chart flake endurance compatibility rules destinations sources configuration web-ui)
+STEPS=(scenarios crates stacks chart flake endurance compatibility rules destinations archive sources configuration
+    web-ui)
 TESTS=unprivileged-gateway/tests
 
 # select_tests STEP: installs the step's tools, and adds its tests to `filters` for nextest or to `paths` for pytest.
@@ -48,6 +49,10 @@ select_tests() {
         need openssl openssl "the tests' certificates"
         provide BULKHEAD_LIBFAKETIME unpacked libfaketime "usr/lib/$(uname -m)-linux-gnu/faketime/libfaketimeMT.so.1"
         paths+=("$TESTS"/contract/test_{interface,storage}.py)
+        ;;
+    archive)
+        need_archive_tools
+        paths+=("$TESTS/archive")
         ;;
     rules | destinations | sources | configuration)
         need openssl openssl "the tests' certificates"
