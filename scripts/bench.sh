@@ -4,11 +4,11 @@
 set -euo pipefail
 ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/lib.sh"
+. "$ROOT/scripts/suites.sh"
 cd "$ROOT"
 need_build_tools
 need_bpf_tools || fail "the probe's BPF program cannot be compiled: apt-get install clang libbpf-dev"
-# shellcheck disable=SC2119 # the lists are optional
-need_python || fail "Python and the packages of scripts/requirements.txt cannot be installed"
+need_python unprivileged-gateway/tests/archive/requirements.txt || fail "Python and its packages cannot be installed"
 PYTHONPATH+=:$ROOT/unprivileged-gateway/tests
 CARGO_TARGET_DIR=$(target_dir)
 export CARGO_TARGET_DIR
@@ -43,6 +43,7 @@ used_by BENCH_OTELCOL_SYSLOG syslog
 used_by BENCH_OTELCOL_SPANMETRICS spans
 used_by BENCH_OTELCOL_TAILSAMPLING sampling
 used_by BENCH_OTELCOL_TRANSFORM ottl
+used_by BENCH_OTELCOL_AWSS3 'archive-pods.*'
 used_by BENCH_VLAGENT 'records|syslog|push'
 used_by BENCH_VICTORIALOGS search
 used_by BENCH_PROMETHEUS scrape
@@ -53,18 +54,19 @@ used_by BENCH_VMAGENT 'scrape|edge'
 : "${BENCH_OTELCOL_FILELOG=$(otelcol otelcol-filelog)}" "${BENCH_OTELCOL_SYSLOG=$(otelcol otelcol-syslog)}"
 : "${BENCH_OTELCOL_SPANMETRICS=$(otelcol otelcol-spanmetrics)}"
 : "${BENCH_OTELCOL_TAILSAMPLING=$(otelcol otelcol-tailsampling)}"
-: "${BENCH_OTELCOL_TRANSFORM=$(otelcol otelcol-transform)}"
+: "${BENCH_OTELCOL_TRANSFORM=$(otelcol otelcol-transform)}" "${BENCH_OTELCOL_AWSS3=$(otelcol otelcol-awss3)}"
 : "${BENCH_VLAGENT=$(need zstd zstd "reading vlagent's requests" >&2 && victoria vlagent VictoriaLogs vlagent v1.52.2)}"
 : "${BENCH_VICTORIALOGS=$(victoria victoria-logs-optimised VictoriaLogs victoria-logs v1.52.2)}"
 : "${BENCH_PROMETHEUS=$(prometheus_3 prometheus-optimised "$OPTIMISED")}"
 : "${BENCH_VMAGENT=$(victoria vmagent VictoriaMetrics vmagent v1.151.0)}"
-export BENCH_OTELCOL{,_FILELOG,_SYSLOG,_SPANMETRICS,_TAILSAMPLING,_TRANSFORM}
+export BENCH_OTELCOL{,_FILELOG,_SYSLOG,_SPANMETRICS,_TAILSAMPLING,_TRANSFORM,_AWSS3}
 export BENCH_{VLAGENT,VICTORIALOGS,ROTEL,PROMETHEUS,VMAGENT}
 need_rsyslog BENCH_RSYSLOG || true
 if [ -z "$lanes" ] || [[ ,$lanes, == *,edge,* ]]; then
     need ip iproute2 "network namespaces" || true
     need mkfs.ext4 e2fsprogs "the disks of small boxes" || true
 fi
+[[ -n $lanes && ! $lanes =~ archive-(pods|backlog) ]] || need_s3
 if [ -z "${BENCH_BIN_DIR:-}" ]; then
     BENCH_BIN_DIR=$CARGO_TARGET_DIR/bench-bin
     cargo build --locked --release -p privileged-probe -p loadgen

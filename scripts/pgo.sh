@@ -21,7 +21,7 @@ llvm=$(rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
 work=$CARGO_TARGET_DIR/pgo
 profile=${PGO_PROFILE:-$work/gateway.profdata}
 LANES=saturation,50k,10k,pods,pods-small,pods-json,pods-spans,traces,gzip,zstd
-LANES+=,records,syslog,push,where,ottl,spans,scrape,hop,search
+LANES+=,records,syslog,push,where,ottl,spans,scrape,hop,search,archive-directory
 
 # with_flags FLAG... -- COMMAND...: runs a command with these compiler flags added to the caller's.
 with_flags() {

@@ -3,10 +3,10 @@
 The systems take turns in each round, so that other load on the machine affects all of them alike. CPU time is counted
 until the backlog is drained, and divided by the unique records at the sink, so a system cannot hide work by accepting
 faster than it delivers. BENCH_ALLOY, BENCH_OTELCOL, BENCH_OTELCOL_FILELOG, BENCH_OTELCOL_SYSLOG,
-BENCH_OTELCOL_SPANMETRICS, BENCH_OTELCOL_TAILSAMPLING, BENCH_OTELCOL_TRANSFORM, BENCH_ROTEL, BENCH_PROMETHEUS,
-BENCH_VMAGENT, BENCH_VLAGENT, BENCH_VICTORIALOGS and BENCH_RSYSLOG name the other programs, and BENCH_EARLIER another
-build of the gateway. On loopback, some of the receiver's work runs on the sender's core, which is the same for all
-systems.
+BENCH_OTELCOL_SPANMETRICS, BENCH_OTELCOL_TAILSAMPLING, BENCH_OTELCOL_TRANSFORM, BENCH_OTELCOL_AWSS3, BENCH_ROTEL,
+BENCH_PROMETHEUS, BENCH_VMAGENT, BENCH_VLAGENT, BENCH_VICTORIALOGS and BENCH_RSYSLOG name the other programs, and
+BENCH_EARLIER another build of the gateway. On loopback, some of the receiver's work runs on the sender's core, which is
+the same for all systems.
 """
 
 import json
@@ -26,6 +26,7 @@ from tempfile import TemporaryDirectory
 from testkit.checks import Failed, expect
 
 from . import (
+    archiving,
     cluster_loads,
     cores,
     edge,
@@ -47,7 +48,7 @@ from .far import far
 from .reading import calibrate
 from .report import OUT, ROOT, identity, machine, markdown
 from .scraping import scrapers, scraping
-from .stage import EARLIER, SHARED_TMP, SUT_CORE, VARIANTS, Row, Stage, System, collectors
+from .stage import EARLIER, FORWARDING, SHARED_TMP, SUT_CORE, VARIANTS, Row, Stage, System, collectors
 
 # A round is repeated if it exceeds one of these limits.
 DRIFT_MAX = 0.05
@@ -55,6 +56,7 @@ FOREIGN_LOAD_MAX = 0.3
 LANES = [*lanes.LOADS, "kill", "backlog", "pod-logs", "records", "syslog", "push", "where", "spans", "ottl"]
 LANES += ["sampling", "log-metrics", "cores", "stall", "small-disk", "scrape", "hop", "far", "search"]
 LANES += ["pages", "edge", *cluster_loads.LOADS, "waiting", "kill-in-outage"]
+LANES += [*archiving.LOADS, "archive-directory", "archive-backlog", "archive-search"]
 
 
 class Bench:
@@ -72,6 +74,7 @@ class Bench:
         self.sampling_collector = sampling.otelcol(settings.bin_dir)
         self.span_collector = spans.otelcol(settings.bin_dir)
         self.ottl_collector = statements.otelcol(settings.bin_dir)
+        self.s3_collector = archiving.otelcol(settings.bin_dir)
         self.victoria_logs = searching.victoria_logs(settings.bin_dir)
         self.calibrations = [calibrate(SUT_CORE) for _ in range(5)]
         self.rows: list[Row] = []
@@ -80,7 +83,8 @@ class Bench:
     def once(self, lane: str, system: System, measure: Callable[..., Row], *arguments: object, round: int = 1) -> None:
         """Runs one round, and repeats it if the machine was busy with other work."""
         key = {"lane": lane, "system": system.name, "durability": system.durability, "round": round}
-        retries = 0 if self.settings.short or lane in ("hop", "far", "search", "edge") else self.settings.retries
+        is_long = lane in ("hop", "far", "search", "edge", "archive-backlog", "archive-search")
+        retries = 0 if self.settings.short or is_long else self.settings.retries
         for attempt in range(retries + 1):
             # The previous round's writes, and the kernel's work after them, would disturb this round.
             os.sync()
@@ -136,6 +140,18 @@ class Bench:
             case _ if lane in cluster_loads.LOADS:
                 for round, system in product(rounds, in_cluster):
                     self.once(lane, system, cluster_loads.measure, cluster_loads.LOADS[lane], round=round)
+            case _ if lane in archiving.LOADS:
+                for round, system in product(rounds, [*builds, self.s3_collector]):
+                    if system.binary and system.name != FORWARDING:
+                        self.once(lane, system, archiving.measure, archiving.LOADS[lane], round=round)
+            case "archive-directory":
+                for pods in archiving.LOADS.values():
+                    self.once(lane, gateway, archiving.to_directory, pods)
+            case "archive-backlog":
+                self.once(lane, gateway, archiving.backlog)
+            case "archive-search":
+                with on_load_core():
+                    self.once(lane, gateway, archiving.search)
             case "waiting":
                 for round, system in product(rounds, [*in_cluster, replace(gateway, name=cluster_loads.NO_WINDOW)]):
                     self.once(lane, system, cluster_loads.measure_waiting, round=round)
@@ -232,6 +248,8 @@ def parse_arguments() -> Namespace:
     add("--events", type=int, default=1_500_000, help="log events that each system reads in `records`")
     add("--records", type=int, default=800_000, help="records of each round in `syslog`, `push`, `where`, `ottl`")
     add("--search-gib", type=float, default=8, help="size of the WAL in `search`")
+    add("--archive-gib", type=float, default=4, help="size of the backlog in `archive-backlog`")
+    add("--archive-lines", type=int, default=10_000_000, help="lines in `archive-search`, a multiple of 2,000")
     add("--stall", type=float, default=float(seconds or 60), help="seconds for which the sink stalls in `stall`")
     add("--small", type=float, default=float(seconds or 20), help="seconds of load in `small-disk`")
     add("--small-max", default="16MiB", help="storage.max in `small-disk`")
@@ -259,6 +277,7 @@ def parse_arguments() -> Namespace:
         settings.target_sets, settings.interval, settings.intervals = [(100, 50)], 2, 2
         settings.far_rounds, settings.outage, settings.events, settings.records = 1, 10, 50_000, 50_000
         settings.search_gib, settings.edge_warmup, settings.edge_window = 0.25, 5, edge.PERIOD_S
+        settings.archive_gib, settings.archive_lines = 0.1, 100_000
     return settings
 
 
@@ -274,6 +293,7 @@ def main() -> int:
         *bench.receivers["syslog"],
         bench.span_collector,
         bench.ottl_collector,
+        bench.s3_collector,
         bench.victoria_logs,
     ]
     versions = {name: identity(system) for name, system in {system.name: system for system in systems}.items()}

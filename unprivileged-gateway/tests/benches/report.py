@@ -15,7 +15,7 @@ from statistics import median
 
 from testkit.process import run
 
-from . import cluster_loads, edge, log_metrics, sampling, spans
+from . import archiving, cluster_loads, edge, log_metrics, sampling, spans
 from .lanes import LOADS
 from .records import WORKS
 from .routing import ROUTES
@@ -50,6 +50,12 @@ CLUSTER = {
     "bytes sent per record": "{wire_bytes_per_line:.0f}",
     "ack p50 / p99 ms": "{ack_p50_ms:.1f} / {ack_p99_ms:.1f}",
     "lost": "{lost:.0f}",
+}
+ARCHIVE = {
+    **{title: CLUSTER[title] for title in ("load", "system", "CPU-s/M", "bulkhead / system")},
+    "bytes stored per record": "{stored_per_record:.1f}",
+    "objects": "{objects:.0f}",
+    "MiB at the end of the load, and peak": "{before_mib:.0f}, {VmHWM:.0f}",
 }
 WAITING = {
     "system": "{system}",
@@ -152,6 +158,20 @@ PLAIN_TABLES = {
         "Draining a backlog while 10,000 records/s arrive",
         {"records": "{records:,}", "seconds": "{seconds:.0f}", "multiple of the intake": "{multiple:.0f}"}
         | {"peak MiB": "{VmHWM:.0f}", "ack p99 ms": "{ack_p99_ms:.0f}"},
+    ),
+    "archive-directory": (
+        "Writing an object each second to a directory",
+        {"load": "{load}", "CPU-s/M": "{cpu_s_per_m:.2f}", "peak MiB": "{VmHWM:.0f}"},
+    ),
+    "archive-backlog": (
+        "Draining a backlog into an archive",
+        {"GiB": "{gib:.1f}", "records": "{records:,}", "seconds": "{seconds:.0f}", "CPU-s": "{cpu_s:.0f}"}
+        | {"largest object MiB": "{largest_mib:.0f}", "idle, peak MiB": "{before_mib:.0f}, {VmHWM:.0f}"},
+    ),
+    "archive-search": (
+        "Finding one trace in 30 days of an archive, on one core",
+        {"lines": "{lines:,}", "objects": "{objects:,}", "MiB": "{mib:,.0f}", "share that is read": "{share:.2%}"}
+        | {"seconds": "{seconds:.2f}", "DuckDB's seconds": "{duckdb_s:.2f}", "peak MiB": "{VmHWM:.0f}"},
     ),
     "hop": (
         "Edge to core over QUIC, from disk to disk",
@@ -299,6 +319,7 @@ def markdown(info: Row, settings: Namespace, rows: list[Row], invalid: list[Row]
     if {"pods", "pods-2000"} <= costs.keys():
         growth = costs["pods-2000"] / costs["pods"]
         lines += ["", f"With 2,000 pods, a record costs bulkhead {growth:.2f} times as much as with 200."]
+    lines += table("Writing to S3", ARCHIVE, (row for lane in archiving.LOADS for row in system_rows(rows_of(lane))))
     lines += table(cluster_loads.WAITING.title, WAITING, waiting_rows(rows_of("waiting")))
     for lane, (title, columns) in PLAIN_TABLES.items():
         lines += table(title.format(**vars(settings)), columns, rows_of(lane))
