@@ -223,12 +223,18 @@ impl Writer {
         }
     }
 
-    /// Makes the next batch end all lines that are open. Returns false if there are none.
-    pub(super) fn close_lines(&self) -> bool {
-        if self.has_open_lines() {
+    /// Makes the next batch end at least the oldest open line. Returns false if there is nothing more to write.
+    pub(super) fn close_lines(&mut self) -> bool {
+        if !self.has_open_lines() {
+            return false;
+        }
+        // Only a batch finds out when the line began, which after a step of the clock may be later than now.
+        if self.has_read {
+            self.idle_lines.append(&self.input.log, now_ns() + OPEN_NS);
+        } else {
             file_lines::append_idle_marker(&self.input.log, "", now_ns() + OPEN_NS);
         }
-        self.has_open_lines() && self.input.log.commit(now_ns()).is_ok()
+        self.input.log.commit(now_ns()).is_ok() && self.has_new_frames()
     }
 
     /// Returns the plan of a batch that begins now.
