@@ -43,7 +43,7 @@ def start_store(stage: Stage) -> Store:
     stage.data.mkdir()
     with on_load_core():
         store = stage.enter_context(stores.seaweedfs(stage.data))
-    # SeaweedFS takes seconds for the first object of a bucket, which would exceed the Collector's timeout.
+    # SeaweedFS takes seconds for the first object of a bucket, which must not count for either system.
     output(stores.program("rclone"), "copyto", stage.loadgen, f"{store.remote}/first")
     return store
 
@@ -56,7 +56,7 @@ def start_otelcol(stage: Stage, store: Store, signal: str) -> None:
     config = {
         "receivers": {"otlp": {"protocols": {"grpc": {"endpoint": stage.grpc}}}},
         "processors": {"batch": {}},
-        "exporters": {"awss3": {"marshaler": "otlp_proto", "s3uploader": uploader}},
+        "exporters": {"awss3": {"marshaler": "otlp_proto", "timeout": "60s", "s3uploader": uploader}},
         "service": {"telemetry": {"metrics": {"level": "none"}}, "pipelines": {signal: pipeline}},
     }
     arguments = "--config", write_json(stage.directory / "config", config)
