@@ -255,6 +255,7 @@ impl Running<'_> {
                 }
                 Err(Interruption::Retry(why) | Interruption::Final(why)) => return Err(why),
             }
+            // A store does not announce its recovery.
             tokio::time::sleep(backoff.jittered(fastrand::f64(), None)).await;
         }
     }
@@ -423,6 +424,7 @@ impl Running<'_> {
         {
             self.check_config()?;
             self.wait_for(Some(obstacle));
+            // No event says that a backlog has shrunk.
             tokio::time::sleep(OBSTACLE_CHECK).await;
         }
 

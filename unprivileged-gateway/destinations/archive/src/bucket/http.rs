@@ -85,6 +85,7 @@ impl HttpService for Requests {
                     if attempts > 0 => {}
                 Err(error) => return Err(HttpError::new(HttpErrorKind::Unknown, error)),
             }
+            // An overloaded store would refuse an immediate retry too.
             tokio::time::sleep(PART_PAUSE).await;
         }
     }

@@ -137,6 +137,7 @@ impl Writer {
             biased;
             () = self.stop.cancelled() => false,
             () = ledger.hurried() => true,
+            // The next batch or retry is due then.
             () = tokio::time::sleep(pause.unwrap_or_default()), if pause.is_some() => false,
             () = self.store.schedule().next_check(CHECK_EVERY) => false,
         }

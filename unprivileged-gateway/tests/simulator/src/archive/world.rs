@@ -292,6 +292,7 @@ impl World {
     async fn restart(&mut self, member: usize) {
         // A crash at this point finds a cursor that has moved and is not synced.
         let pause = Duration::from_millis(self.rng.u64(..1_000));
+        // The clock is simulated, so this takes no real time.
         self.drive(tokio::time::sleep(pause)).await;
         let is_crash = self.rng.u8(..4) > 0;
         self.trace(format_args!("member {member} restarts; crash: {is_crash}"));
