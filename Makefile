@@ -110,7 +110,7 @@ ui:
 
 # Makes the pictures of the web UI in docs/img from `gateway demo`. Needs Chromium.
 pictures: ui
-	@cargo build --locked --workspace --profile quick --example test_features --bin gateway
+	@cargo build --locked --workspace --no-default-features --profile quick --example test_features --bin gateway
 	@node unprivileged-gateway/explore/ui/test/pictures.mjs "$${CARGO_TARGET_DIR:-target}/quick/gateway" docs/img
 
 # Regenerates the chart's values.schema.json, README table and golden files.

@@ -9,6 +9,7 @@
   libbpf,
   openssl,
   pkg-config,
+  zlib,
   zstd,
   # The cargo package, and the name of its binary.
   package,
@@ -39,7 +40,11 @@ rustPlatform.buildRustPackage {
   cargoBuildFlags = [ "-p" package "--bin" program ];
   nativeBuildInputs = [ installShellFiles pkg-config ];
   # Since 26.11, nixpkgs makes crates link its libraries instead of their bundled copies.
-  buildInputs = [ openssl zstd ];
+  buildInputs = [ openssl zlib zstd ];
+  # The script begins with `#!/usr/bin/env`, which a build's sandbox lacks.
+  postPatch = ''
+    patchShebangs --build "$cargoDepsCopy"/rdkafka-sys-*/librdkafka/configure
+  '';
   # A cross-compiled program cannot be run to generate its man pages.
   postInstall = lib.optionalString (program != "loadgen" && stdenv.buildPlatform.canExecute stdenv.hostPlatform) ''
     $out/bin/${program} man man

@@ -105,7 +105,14 @@ let
   # With `-`, a directory that is missing stops only its archive.
   writablePath = path: builtins.toJSON "-${lib.replaceStrings [ "%" ] [ "%%" ] path}";
 
-  # The files with the secrets of edges and archives, by their keys in `settings`.
+  kafkaSecretFiles =
+    section:
+    lib.concatMapAttrs (name: client: {
+      "${section}.kafka.${name}.event_hubs.connection_string_file" = client.event_hubs.connection_string_file or null;
+      "${section}.kafka.${name}.basic.password_file" = client.basic.password_file or null;
+    }) (lib.defaultTo { } (cfg.settings.${section}.kafka or null));
+
+  # The files with the secrets of edges, archives and Kafka, by their keys in `settings`.
   secretFiles =
     { "receive.edge.join.key_file" = edge.join.key_file or null; }
     // lib.concatMapAttrs (name: to: {
@@ -116,7 +123,9 @@ let
       "send.archive.${name}.account_key_file" = to.account_key_file or null;
       "send.archive.${name}.sas_file" = to.sas_file or null;
       "send.archive.${name}.aws.secret_access_key_file" = to.aws.secret_access_key_file or null;
-    }) archives;
+    }) archives
+    // kafkaSecretFiles "receive"
+    // kafkaSecretFiles "send";
 
   # Returns the names of the credentials whose files a value of `settings` refers to.
   credentialsIn =

@@ -44,6 +44,7 @@ used_by BENCH_OTELCOL_SPANMETRICS spans
 used_by BENCH_OTELCOL_TAILSAMPLING sampling
 used_by BENCH_OTELCOL_TRANSFORM ottl
 used_by BENCH_OTELCOL_AWSS3 'archive-pods.*'
+used_by BENCH_OTELCOL_KAFKA 'kafka-.*'
 used_by BENCH_VLAGENT 'records|syslog|push'
 used_by BENCH_VICTORIALOGS search
 used_by BENCH_PROMETHEUS scrape
@@ -55,11 +56,12 @@ used_by BENCH_VMAGENT 'scrape|edge'
 : "${BENCH_OTELCOL_SPANMETRICS=$(otelcol otelcol-spanmetrics)}"
 : "${BENCH_OTELCOL_TAILSAMPLING=$(otelcol otelcol-tailsampling)}"
 : "${BENCH_OTELCOL_TRANSFORM=$(otelcol otelcol-transform)}" "${BENCH_OTELCOL_AWSS3=$(otelcol otelcol-awss3)}"
+: "${BENCH_OTELCOL_KAFKA=$(otelcol otelcol-kafka)}"
 : "${BENCH_VLAGENT=$(need zstd zstd "reading vlagent's requests" >&2 && victoria vlagent VictoriaLogs vlagent v1.52.2)}"
 : "${BENCH_VICTORIALOGS=$(victoria victoria-logs-optimised VictoriaLogs victoria-logs v1.52.2)}"
 : "${BENCH_PROMETHEUS=$(prometheus_3 prometheus-optimised "$OPTIMISED")}"
 : "${BENCH_VMAGENT=$(victoria vmagent VictoriaMetrics vmagent v1.151.0)}"
-export BENCH_OTELCOL{,_FILELOG,_SYSLOG,_SPANMETRICS,_TAILSAMPLING,_TRANSFORM,_AWSS3}
+export BENCH_OTELCOL{,_FILELOG,_SYSLOG,_SPANMETRICS,_TAILSAMPLING,_TRANSFORM,_AWSS3,_KAFKA}
 export BENCH_{VLAGENT,VICTORIALOGS,ROTEL,PROMETHEUS,VMAGENT}
 need_rsyslog BENCH_RSYSLOG || true
 if [ -z "$lanes" ] || [[ ,$lanes, == *,edge,* ]]; then
@@ -67,6 +69,7 @@ if [ -z "$lanes" ] || [[ ,$lanes, == *,edge,* ]]; then
     need mkfs.ext4 e2fsprogs "the disks of small boxes" || true
 fi
 [[ -n $lanes && ! $lanes =~ archive-(pods|backlog) ]] || need_s3
+[[ -n $lanes && $lanes != *kafka-* ]] || need_kafka
 if [ -z "${BENCH_BIN_DIR:-}" ]; then
     BENCH_BIN_DIR=$CARGO_TARGET_DIR/bench-bin
     cargo build --locked --release -p privileged-probe -p loadgen

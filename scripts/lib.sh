@@ -24,7 +24,9 @@ need() {
     command -v "$1" >/dev/null 2>&1
 }
 
-# Ensures that cargo, a C compiler (for ring and zstd-sys) and OpenSSL's headers are installed.
+# need_build_tools [PROFILE]: ensures that cargo, a C compiler (for ring and zstd-sys) and OpenSSL's headers are
+# installed, and also what librdkafka needs if the profile has Kafka.
+# shellcheck disable=SC2120 # the profile is optional
 need_build_tools() {
     [ -x "$HOME/.cargo/bin/cargo" ] && PATH="$HOME/.cargo/bin:$PATH"
     command -v cargo >/dev/null 2>&1 ||
@@ -34,6 +36,17 @@ need_build_tools() {
     # Headers are not a command, so this passes a name that is never found, which forces the installation.
     pkg-config --atleast-version=3 openssl || need openssl/ssl.h libssl-dev "TLS of outgoing connections" || true
     pkg-config --atleast-version=3 openssl || fail "the headers of OpenSSL 3 are missing: apt-get install libssl-dev"
+    [ "${1:-}" != quick ] || return 0
+    need make make "compiling librdkafka" || fail "make is missing: apt-get install make"
+    need c++ g++ "configuring librdkafka" || fail "no C++ compiler: apt-get install g++"
+}
+
+# in_workspace PROFILE COMMAND...: runs a command of cargo for all crates. The profile `quick` leaves out librdkafka,
+# which takes long to compile.
+in_workspace() {
+    local features=()
+    [ "$1" != quick ] || features=(--no-default-features)
+    cargo "${@:2}" --locked --workspace "${features[@]}"
 }
 
 # Ensures that clang and libbpf's headers are installed, which compile the probe's BPF program.
@@ -88,6 +101,8 @@ need_arm64_tools() {
     fi
     export PKG_CONFIG_ALLOW_CROSS=1 PKG_CONFIG_PATH_aarch64_unknown_linux_gnu=/usr/lib/aarch64-linux-gnu/pkgconfig
     export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc
+    # librdkafka's build knows only CC. The C code of build scripts is compiled with HOST_CC.
+    export CC=aarch64-linux-gnu-gcc HOST_CC=cc
 }
 
 # Prints the address from which this machine gets Debian's packages. Fails on other distributions.
@@ -208,7 +223,7 @@ prometheus_3() {
 # The example's header explains how it selects those features.
 build_programs() {
     local program_names=("${@:2}")
-    cargo build --locked --workspace --profile "$1" --example test_features "${program_names[@]/#/--bin=}"
+    in_workspace "$1" build --profile "$1" --example test_features "${program_names[@]/#/--bin=}"
 }
 
 # Builds the programs and sets BULKHEAD_BIN_DIR, unless it is set already.

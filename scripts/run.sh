@@ -5,16 +5,16 @@ set -euo pipefail
 ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/lib.sh"
 cd "$ROOT"
-need_build_tools
+profile=${PROFILE:-quick}
+need_build_tools "$profile"
 CARGO_TARGET_DIR=$(target_dir)
 export CARGO_TARGET_DIR
-profile=${PROFILE:-quick}
 
 build() { # build PROGRAM...
     say "building $* (the first build takes 10 to 20 CPU-minutes, or about 45 with PROFILE=release)"
     if [ "$profile" = quick ]; then
         build_programs quick "$@"
-        echo "this build is only partly optimised; for high load or measurements, use: make run PROFILE=release"
+        echo "this build is partly optimised and has no Kafka; for that or high load, use: make run PROFILE=release"
     else
         cargo build --locked --profile "$profile" "${@/#/--bin=}"
     fi

@@ -7,7 +7,7 @@ export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1}
 # prepare_suite PROFILE: installs the compilers, and selects the build whose programs are tested.
 prepare_suite() {
     TEST_PROFILE=$1
-    need_build_tools
+    need_build_tools "$1"
     if ! need_bpf_tools; then
         [ "$(id -u)" -ne 0 ] || fail "the probe's BPF program cannot be compiled: apt-get install clang libbpf-dev"
         export BULKHEAD_WITHOUT_BPF=1
@@ -65,9 +65,21 @@ need_archive_tools() {
         { need_node && npm install --prefix "$azurite" --no-audit --no-fund --loglevel=error azurite@3.38.0; }
 }
 
+# Lets Maven download Kafka, and exports the directory of its files.
+need_kafka() {
+    local pom=$ROOT/unprivileged-gateway/tests/brokers/pom.xml jars
+    jars=$CARGO_TARGET_DIR/tools/kafka-$(cksum <"$pom" | cut -d" " -f1)
+    need openssl openssl "the broker's certificates"
+    if [ ! -d "$jars" ] && need mvn maven "downloading and running Kafka"; then
+        mvn --quiet --batch-mode --file "$pom" dependency:copy-dependencies -DoutputDirectory="$jars.new" &&
+            mv "$jars.new" "$jars"
+    fi
+    [ ! -d "$jars" ] || export BULKHEAD_KAFKA_JARS=$jars
+}
+
 build_tests() {
     say "building with the profile $TEST_PROFILE"
-    cargo test --locked --workspace --profile "$TEST_PROFILE" --no-run --tests 2>&1 | grep -v '^ *Executable '
+    in_workspace "$TEST_PROFILE" test --profile "$TEST_PROFILE" --no-run --tests 2>&1 | grep -v '^ *Executable '
     [ "${PIPESTATUS[0]}" -eq 0 ] || fail "the tests cannot be built; the compiler's output is above"
     [ -z "${BULKHEAD_WITHOUT_BPF:-}" ] ||
         step "BPF program" echo "SKIP compiling the BPF program: it needs the packages clang and libbpf-dev"
@@ -78,7 +90,7 @@ nextest() {
     local report=$ROOT/target/nextest/$1/junit.xml code=0
     rm -f "$report"
     # By default, nextest starts a copy of itself for each test, in order to handle Ctrl-Z better.
-    NEXTEST_DOUBLE_SPAWN=0 cargo nextest run --locked --workspace --cargo-profile "$TEST_PROFILE" --tests \
+    NEXTEST_DOUBLE_SPAWN=0 in_workspace "$TEST_PROFILE" nextest run --cargo-profile "$TEST_PROFILE" --tests \
         --profile "$@" || code=$?
     cp "$report" "$JUNIT" && return "$code"
 }

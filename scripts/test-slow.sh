@@ -8,8 +8,8 @@ ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/suites.sh"
 cd "$ROOT" || exit 1
 
-STEPS=(scenarios crates stacks chart flake endurance compatibility rules destinations archive sources configuration
-    web-ui)
+STEPS=(scenarios crates stacks chart flake endurance compatibility rules destinations archive brokers sources
+    configuration web-ui)
 TESTS=unprivileged-gateway/tests
 
 # select_tests STEP: installs the step's tools, and adds its tests to `filters` for nextest or to `paths` for pytest.
@@ -53,6 +53,13 @@ select_tests() {
     archive)
         need_archive_tools
         paths+=("$TESTS/archive")
+        ;;
+    brokers)
+        need_python "$TESTS/brokers/requirements.txt" || fail "Kafka's client for Python cannot be installed"
+        need_kafka
+        # Compiling the Collector takes minutes, so it is used only if an earlier run has compiled it.
+        COMPILE=no provide BULKHEAD_OTELCOL_KAFKA otelcol otelcol-kafka
+        paths+=("$TESTS/brokers")
         ;;
     rules | destinations | sources | configuration)
         need openssl openssl "the tests' certificates"

@@ -36,6 +36,14 @@
   rules:
     - ports: [ { port: 443, protocol: TCP } ]
     - { to: [ { ipBlock: { cidr: 10.1.2.3/32 } } ], ports: [ { port: 8333, protocol: TCP } ] }
+- send: { kafka: { a: { brokers: [ "kafka-bootstrap.kafka.svc:9092", "10.1.2.3:9094" ], tls: {} } } }
+  rules:
+    - to: [ { namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: kafka } } } ]
+    - ports: [ { port: 9094, protocol: TCP } ]
+- receive: { kafka: { a: { event_hubs: { namespace: shop }, azuread: { managed_identity: {} }, topics: { logs: [ aks ] } } } }
+  rules:
+    - ports: [ { port: 9093, protocol: TCP } ]
+    - { to: [ { ipBlock: { cidr: 169.254.169.254/32 } } ], ports: [ { port: 80, protocol: TCP } ] }
 - scrape: { static: { a: { targets: [ "db.shop.svc:9187" ] } }, annotated_pods: {}, kubernetes: { a: { role: node } } }
   rules:
     - to: [ { namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: shop } } } ]

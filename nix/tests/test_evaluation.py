@@ -611,10 +611,11 @@ class Modules(unittest.TestCase):
         self.refused(settings % 'settings.send.loki.a.url = lib.mkForce "http://a";', "send.loki.a.url")
         self.refused(settings % f'openFirewall = true; settings.http.auth.bearer_file = "/a"; {listener}', "http.auth")
 
-    def test_the_secrets_of_edges_must_not_be_in_the_store(self):
+    def test_the_secrets_of_edges_and_of_kafka_must_not_be_in_the_store(self):
         settings = "{ services.bulkhead.gateway = { enable = true; settings.%s = %s; }; }"
         stored, path = 'builtins.toFile "x" "secret"', f"{ROOT}/LICENSE"
-        for key in ("send.edge.core.join_token_file", "send.edge.core.proxy_password_file"):
+        of_kafka = ("receive.kafka.a.event_hubs.connection_string_file", "send.kafka.a.basic.password_file")
+        for key in ("send.edge.core.join_token_file", "send.edge.core.proxy_password_file", *of_kafka):
             for file in (stored, path):
                 self.refused(settings % (key, file), key, "every user can read")
         self.refused(settings % ("receive.edge.join.key_file", stored), "every user can read")

@@ -1,4 +1,4 @@
-//! Makes the linker place the functions that a running gateway uses together.
+//! Makes the linker replace some functions of librdkafka, and place those that a running gateway uses together.
 //!
 //! A page fault in an executable maps at least the surrounding 64 KiB. The used functions are a fifth of the code, but
 //! in the compiler's order they cause most of it to be mapped. The copies of a generic function differ only in their
@@ -14,9 +14,18 @@ use std::process::{Command, Stdio};
 use std::{env, fs};
 
 const LIST: &str = "used-functions.txt";
+/// `src/kafka_batches.rs` has their replacements, and the reason.
+const REPLACED: [&str; 4] =
+    ["rd_gz_decompress", "rd_kafka_lz4_decompress", "rd_kafka_zstd_decompress", "rd_kafka_buf_new_shadow"];
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed={LIST}");
+    if env::var_os("CARGO_FEATURE_KAFKA").is_some() {
+        for function in REPLACED {
+            println!("cargo::rustc-link-arg-bins=-Wl,--wrap={function}");
+        }
+    }
+
     // Matching the names takes about a minute, which the profiles for tests are spared. A profile-guided build has an
     // order of its own.
     if env::var("PROFILE")? != "release" || env::var("CARGO_ENCODED_RUSTFLAGS")?.contains("-Cprofile-") {

@@ -51,7 +51,7 @@ pods' destinations for the signals of the collectors differ from the shared ones
 {{- /* The collectors' own metrics are welcome at any backend, because the alerts need them. */ -}}
 {{- if omit ($collector.scrape | default dict) "self" }}{{ $signals = append $signals "metrics" }}{{ end -}}
 {{- if $collector.receive }}{{ $signals = list "logs" "metrics" "traces" "profiles" }}{{ end -}}
-{{- $usual := dict "loki" (list "logs") "remote_write" (list "metrics") "prometheus" (list "metrics") "pyroscope" (list "profiles") "archive" (list "logs" "traces") "otlp" (list "logs" "metrics" "traces") "edge" (list "logs" "metrics" "traces" "profiles") -}}
+{{- $usual := dict "loki" (list "logs") "remote_write" (list "metrics") "prometheus" (list "metrics") "pyroscope" (list "profiles") "archive" (list "logs" "traces") "otlp" (list "logs" "metrics" "traces") "kafka" (list "logs" "metrics" "traces") "edge" (list "logs" "metrics" "traces" "profiles") -}}
 {{- $why := "" -}}
 {{- range $kind, $destinations := (.gateway).send -}}
 {{- range $name, $destination := $destinations -}}
@@ -103,7 +103,7 @@ too. It fails if a backend would get other records than before, or would still l
 {{- define "bulkhead.leaveToReplicas" -}}
 {{- $send := .config.send | default dict -}}
 {{- $logs := .config.logs | default dict -}}
-{{- $hasOtlpLogs := or (hasKey (.config.receive | default dict) "otlp") (hasKey $logs "journal") (hasKey $logs "journals") -}}
+{{- $hasOtlpLogs := or (pick (.config.receive | default dict) "otlp" "kafka" | empty | not) (hasKey $logs "journal") (hasKey $logs "journals") -}}
 {{- $hasSameVariables := eq (toJson (pick .root.Values.gateway "extraEnv" "envFrom")) (toJson (pick .root.Values.collector "extraEnv" "envFrom")) -}}
 {{- range $kind, $destinations := ternary (omit $send "edge" "prometheus") dict .root.Values.gateway.enabled -}}
 {{- $replicas := dig "send" $kind dict (include "bulkhead.config" (dict "root" $.root "component" "gateway") | fromYaml) -}}

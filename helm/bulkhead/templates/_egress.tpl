@@ -73,6 +73,17 @@ hosts, so they allow their port on any address.
 {{- end }}
 {{- end -}}
 
+{{/*
+Called with a dict of `root` and `client`, which is an entry of `send.kafka` or `receive.kafka`. A broker names further
+brokers, so an IP address allows its port on any address.
+*/}}
+{{- define "bulkhead.egressOfKafka" -}}
+{{- $brokers := list -}}
+{{- range .client.brokers }}{{ $brokers = append $brokers (regexReplaceAll "^[0-9.]+:" . "other.brokers.invalid:") }}{{ end -}}
+{{- with (.client.event_hubs).namespace }}{{ $brokers = list (print "public.cloud.invalid" (regexFind ":[0-9]+$" . | default ":9093")) }}{{ end }}
+{{ include "bulkhead.egressOfClient" (dict "root" .root "client" (merge (dict "targets" $brokers) .client)) }}
+{{- end -}}
+
 {{/* Called with a dict of `root` and `component`. The list may repeat rules. */}}
 {{- define "bulkhead.egress" -}}
 {{- $root := .root -}}
@@ -92,10 +103,13 @@ hosts, so they allow their port on any address.
 {{- range $kind, $destinations := $config.send }}
 {{- range $destinations }}
 {{- if not (hasPrefix (include "bulkhead.replicasHost" $root) (toString .endpoint)) }}
-{{- $ofKind := get (dict "edge" "bulkhead.egressOfEdge" "archive" "bulkhead.egressOfArchive") $kind }}
+{{- $ofKind := get (dict "edge" "bulkhead.egressOfEdge" "archive" "bulkhead.egressOfArchive" "kafka" "bulkhead.egressOfKafka") $kind }}
 {{ include ($ofKind | default "bulkhead.egressOfClient") (dict "root" $root "client" .) }}
 {{- end }}
 {{- end }}
+{{- end }}
+{{- range ($config.receive).kafka }}
+{{ include "bulkhead.egressOfKafka" (dict "root" $root "client" .) }}
 {{- end }}
 {{- $clients := list (((index $root.Values .component).config).fleet) }}
 {{- range list $scrape.static $scrape.http (($config.profiles).pull).static }}

@@ -122,6 +122,7 @@
 {{- $full := include "bulkhead.config" (dict "root" . "component" "gateway") | fromYaml -}}
 {{- $addsUp := or ($full.send).remote_write ($full.send).prometheus -}}
 {{- $hasOtlp := or (hasKey ($full.receive | default dict) "otlp") (hasKey ($full.receive | default dict) "edge") -}}
+{{- range ($full.receive).kafka }}{{ if (.topics).metrics }}{{ $hasOtlp = true }}{{ end }}{{ end -}}
 {{- if and $addsUp $hasOtlp -}}
 {{- fail (printf "without clustering, up to %d replicas would write their sums of OTLP deltas to the same series: set existingSecret to provide a key for gateway.cluster, or run one replica" $maxReplicas) -}}
 {{- end -}}
@@ -153,12 +154,15 @@
 {{- $annotations := include "bulkhead.accountAnnotations" . | fromYaml -}}
 {{- if get $annotations "azure.workload.identity/client-id" }}{{ $hasIdentity = true }}{{ end -}}
 {{- range $values.extraEnv }}{{ if eq .name "AZURE_CLIENT_ID" }}{{ $hasIdentity = true }}{{ end }}{{ end -}}
-{{- range $kind, $destinations := (include "bulkhead.config" . | fromYaml).send -}}
-{{- range $name, $destination := $destinations -}}
-{{- $identity := ($destination.azuread).workload_identity -}}
+{{- $config := include "bulkhead.config" . | fromYaml -}}
+{{- $sections := dict "receive.kafka" ($config.receive).kafka -}}
+{{- range $kind, $destinations := $config.send }}{{ $_ := set $sections (print "send." $kind) $destinations }}{{ end -}}
+{{- range $section, $clients := $sections -}}
+{{- range $name, $client := $clients -}}
+{{- $identity := ($client.azuread).workload_identity -}}
 {{- if and (kindIs "map" $identity) (not $identity.client_id) (not $hasIdentity) -}}
-{{- $problem := printf "the %s has no identity for send.%s.%s.azuread.workload_identity" $.component $kind $name -}}
-{{- fail (printf "%s: set workloadIdentity.clientId, or move the destination to the other workload" $problem) -}}
+{{- $problem := printf "the %s has no identity for %s.%s.azuread.workload_identity" $.component $section $name -}}
+{{- fail (printf "%s: set workloadIdentity.clientId, or move that entry to the other workload" $problem) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

@@ -88,12 +88,11 @@ class Release:
                 self.trial.check(is_accounted, f"{pod} has unaccounted records")
 
     def upgrade(self, settings: str, *flags: str) -> None:
-        # With --reuse-values, the values that an earlier chart lacks have no defaults, which the templates must allow.
-        self.helm("upgrade", CHART, "--reuse-values", "--set", settings, TIMEOUT, "--history-max=0", *flags)
+        self.helm("upgrade", CHART, "--reset-then-reuse-values", "--set", settings, TIMEOUT, "--history-max=0", *flags)
 
     def plan(self, settings: str) -> str:
         """Returns the manifests that an upgrade would apply."""
-        return self.helm("upgrade", CHART, "--reuse-values", "--set", settings, TIMEOUT, "--dry-run=server")
+        return self.helm("upgrade", CHART, "--reset-then-reuse-values", "--set", settings, TIMEOUT, "--dry-run=server")
 
     def limit_autoscaler(self, minimum: int, maximum: int) -> None:
         """Changes the limits without Helm, which would scale the workload before the autoscaler does."""

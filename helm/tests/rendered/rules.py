@@ -356,8 +356,9 @@ def members_can_discover_each_other_and_detect_a_scale_down(objects):
 def acknowledged_records_survive_the_pod(objects):
     for o, text in configurations(objects):
         spec, config = o["spec"], yaml.safe_load(text)
-        receivers = [section for key, section in config.get("receive", {}).items() if key not in ("edge", "syslog")]
-        receivers += [it for it in config.get("receive", {}).get("syslog", {}).values() if "udp" in it]
+        sections = config.get("receive", {})
+        receivers = [section for key, section in sections.items() if key not in ("edge", "kafka", "syslog")]
+        receivers += [it for it in sections.get("syslog", {}).values() if "udp" in it]
         delay = max((int(section.get("shutdown_delay", "0s").removesuffix("s")) for section in receivers), default=0)
         if receivers and o["kind"] != "DaemonSet" and not delay:
             yield f"{name(o)} closes its listeners before the Service has dropped it"

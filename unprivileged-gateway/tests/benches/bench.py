@@ -3,10 +3,10 @@
 The systems take turns in each round, so that other load on the machine affects all of them alike. CPU time is counted
 until the backlog is drained, and divided by the unique records at the sink, so a system cannot hide work by accepting
 faster than it delivers. BENCH_ALLOY, BENCH_OTELCOL, BENCH_OTELCOL_FILELOG, BENCH_OTELCOL_SYSLOG,
-BENCH_OTELCOL_SPANMETRICS, BENCH_OTELCOL_TAILSAMPLING, BENCH_OTELCOL_TRANSFORM, BENCH_OTELCOL_AWSS3, BENCH_ROTEL,
-BENCH_PROMETHEUS, BENCH_VMAGENT, BENCH_VLAGENT, BENCH_VICTORIALOGS and BENCH_RSYSLOG name the other programs, and
-BENCH_EARLIER another build of the gateway. On loopback, some of the receiver's work runs on the sender's core, which is
-the same for all systems.
+BENCH_OTELCOL_SPANMETRICS, BENCH_OTELCOL_TAILSAMPLING, BENCH_OTELCOL_TRANSFORM, BENCH_OTELCOL_AWSS3,
+BENCH_OTELCOL_KAFKA, BENCH_ROTEL, BENCH_PROMETHEUS, BENCH_VMAGENT, BENCH_VLAGENT, BENCH_VICTORIALOGS and BENCH_RSYSLOG
+name the other programs, and BENCH_EARLIER another build of the gateway. On loopback, some of the receiver's work runs
+on the sender's core, which is the same for all systems.
 """
 
 import json
@@ -42,6 +42,7 @@ from . import (
     searching,
     spans,
     statements,
+    topics,
 )
 from .arrival import on_load_core
 from .far import far
@@ -56,7 +57,7 @@ FOREIGN_LOAD_MAX = 0.3
 LANES = [*lanes.LOADS, "kill", "backlog", "pod-logs", "records", "syslog", "push", "where", "spans", "ottl"]
 LANES += ["sampling", "log-metrics", "cores", "stall", "small-disk", "scrape", "hop", "far", "search"]
 LANES += ["pages", "edge", *cluster_loads.LOADS, "waiting", "kill-in-outage"]
-LANES += [*archiving.LOADS, "archive-directory", "archive-backlog", "archive-search"]
+LANES += [*archiving.LOADS, "archive-directory", "archive-backlog", "archive-search", *topics.WORKS]
 
 
 class Bench:
@@ -75,6 +76,7 @@ class Bench:
         self.span_collector = spans.otelcol(settings.bin_dir)
         self.ottl_collector = statements.otelcol(settings.bin_dir)
         self.s3_collector = archiving.otelcol(settings.bin_dir)
+        self.kafka_collector = topics.otelcol(settings.bin_dir)
         self.victoria_logs = searching.victoria_logs(settings.bin_dir)
         self.calibrations = [calibrate(SUT_CORE) for _ in range(5)]
         self.rows: list[Row] = []
@@ -144,6 +146,10 @@ class Bench:
                 for round, system in product(rounds, [*builds, self.s3_collector]):
                     if system.binary and system.name != FORWARDING:
                         self.once(lane, system, archiving.measure, archiving.LOADS[lane], round=round)
+            case _ if lane in topics.WORKS:
+                for round, system in product(rounds, [*builds, self.kafka_collector]):
+                    if system.binary and system.name != FORWARDING:
+                        self.once(lane, system, topics.measure, topics.WORKS[lane], round=round)
             case "archive-directory":
                 for pods in archiving.LOADS.values():
                     self.once(lane, gateway, archiving.to_directory, pods)
@@ -294,6 +300,7 @@ def main() -> int:
         bench.span_collector,
         bench.ottl_collector,
         bench.s3_collector,
+        bench.kafka_collector,
         bench.victoria_logs,
     ]
     versions = {name: identity(system) for name, system in {system.name: system for system in systems}.items()}

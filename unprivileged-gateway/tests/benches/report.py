@@ -15,7 +15,7 @@ from statistics import median
 
 from testkit.process import run
 
-from . import archiving, cluster_loads, edge, log_metrics, sampling, spans
+from . import archiving, cluster_loads, edge, log_metrics, sampling, spans, topics
 from .lanes import LOADS
 from .records import WORKS
 from .routing import ROUTES
@@ -56,6 +56,11 @@ ARCHIVE = {
     "bytes stored per record": "{stored_per_record:.1f}",
     "objects": "{objects:.0f}",
     "MiB at the end of the load, and peak": "{before_mib:.0f}, {VmHWM:.0f}",
+}
+TOPICS = {
+    "side": "{side}",
+    **{title: CLUSTER[title] for title in ("load", "system", "CPU-s/M", "bulkhead / system", "peak MiB (anon)")},
+    "bytes in the topic per record": "{stored_per_record:.1f}",
 }
 WAITING = {
     "system": "{system}",
@@ -320,6 +325,7 @@ def markdown(info: Row, settings: Namespace, rows: list[Row], invalid: list[Row]
         growth = costs["pods-2000"] / costs["pods"]
         lines += ["", f"With 2,000 pods, a record costs bulkhead {growth:.2f} times as much as with 200."]
     lines += table("Writing to S3", ARCHIVE, (row for lane in archiving.LOADS for row in system_rows(rows_of(lane))))
+    lines += table("Kafka", TOPICS, (row for lane in topics.WORKS for row in system_rows(rows_of(lane))))
     lines += table(cluster_loads.WAITING.title, WAITING, waiting_rows(rows_of("waiting")))
     for lane, (title, columns) in PLAIN_TABLES.items():
         lines += table(title.format(**vars(settings)), columns, rows_of(lane))

@@ -338,7 +338,7 @@ def test_converted_collector_file_connects_a_collector_beside_the_gateway(trial:
     pipelines = textwrap.dedent(re.findall(r"`beside.yaml`:\n\n((?:(?:    .*)?\n)+)", move.report)[0])
     # The Collector of the tests lacks both components too, so others stand in. The fixed ports may be in use.
     listen, exporter = free_port(), free_port()
-    stand_ins = {"zipkin": "otlp/zipkin", "kafka": "otlphttp/kafka", ":4318": f":{listen}", ":14318": f":{exporter}"}
+    stand_ins = {"zipkin": "otlp/zipkin", "pulsar": "otlphttp/pulsar", ":4318": f":{listen}", ":14318": f":{exporter}"}
     (move.directory / "beside.yaml").write_text(pipelines)
     converted = gateway.directory / "converted.yaml"
     converted.write_text(converted.read_text().replace(":14318", f":{exporter}"))

@@ -10,6 +10,7 @@ pub(crate) mod count;
 pub(crate) mod defaults;
 pub(crate) mod exporters;
 pub(crate) mod filelog;
+pub(crate) mod kafka;
 pub(crate) mod kubernetes;
 pub(crate) mod listener;
 pub(crate) mod log_files;

@@ -16,6 +16,7 @@ pub(crate) enum DestinationKind {
     /// A listener that offers series for scraping.
     Prometheus,
     Archive,
+    Kafka,
 }
 
 impl DestinationKind {
@@ -28,12 +29,13 @@ impl DestinationKind {
             DestinationKind::Pyroscope => "pyroscope",
             DestinationKind::Prometheus => "prometheus",
             DestinationKind::Archive => "archive",
+            DestinationKind::Kafka => "kafka",
         }
     }
 
     /// Whether its key `signals` says what it gets.
     pub(crate) const fn lists_signals(self) -> bool {
-        matches!(self, DestinationKind::Otlp | DestinationKind::Archive)
+        matches!(self, DestinationKind::Otlp | DestinationKind::Archive | DestinationKind::Kafka)
     }
 }
 
@@ -70,13 +72,13 @@ pub(crate) struct Destination {
 }
 
 impl Destination {
-    /// Returns a destination for all that its kind takes. One for OTLP or an archive has no signal yet.
+    /// Returns a destination for all that its kind takes. One that lists its signals has none yet.
     pub(crate) fn new(kind: DestinationKind, name: &str, at: Position, keys: Map) -> Destination {
         let signals = match kind {
             DestinationKind::Loki => vec![Signal::Logs],
             DestinationKind::RemoteWrite | DestinationKind::Prometheus => vec![Signal::Metrics],
             DestinationKind::Pyroscope => vec![Signal::Profiles],
-            DestinationKind::Otlp | DestinationKind::Archive => Vec::new(),
+            DestinationKind::Otlp | DestinationKind::Archive | DestinationKind::Kafka => Vec::new(),
         };
         Destination {
             id: DestinationId { kind, name: name.to_owned() },
@@ -95,12 +97,22 @@ impl Destination {
         &mut self.section.keys
     }
 
+    /// Gives each of its signals keys of its own, unless they are the same for all.
+    pub(crate) fn put_by_signal(&mut self, by_signal: Vec<(Signal, Map)>) {
+        let Some((_, first)) = by_signal.first() else { return };
+        self.keys().add(first);
+        if by_signal.iter().any(|(_, keys)| keys != first) {
+            self.addresses = by_signal;
+        }
+    }
+
     /// Returns a copy for some of its signals.
     pub(crate) fn limited_to(&self, signals: Vec<Signal>) -> Destination {
         let has_series = self.has_series && signals.contains(&Signal::Metrics);
         let mut copy = Destination { signals, has_series, ..self.clone() };
         if !copy.signals.contains(&Signal::Traces) {
             copy.keys().remove("tail_sampling");
+            copy.keys().remove("key_by_trace");
         }
         copy
     }

@@ -17,6 +17,9 @@ pub(crate) enum SourceKind {
     RemoteWrite,
     Push,
     Syslog,
+    /// A source of Kafka whose messages become lines.
+    Kafka,
+    KafkaOtlp,
     Pods,
     Files,
     Journal,
@@ -50,6 +53,7 @@ impl SourceKind {
             SourceKind::RemoteWrite => &["receive", "remote_write"],
             SourceKind::Push => &["receive", "loki"],
             SourceKind::Syslog => &["receive", "syslog"],
+            SourceKind::Kafka | SourceKind::KafkaOtlp => &["receive", "kafka"],
             SourceKind::Pods => &["logs", "pods"],
             SourceKind::Files => &["logs", "files"],
             SourceKind::Journal => &["logs", "journal"],
@@ -80,7 +84,11 @@ impl SourceKind {
     }
 
     pub(crate) fn is_listener(self) -> bool {
-        self.path()[0] == "receive"
+        self.path()[0] == "receive" && !self.is_consumer()
+    }
+
+    pub(crate) fn is_consumer(self) -> bool {
+        matches!(self, SourceKind::Kafka | SourceKind::KafkaOtlp)
     }
 
     pub(crate) fn is_scraped(self) -> bool {
@@ -94,8 +102,8 @@ impl SourceKind {
 
     /// Returns whether it is a source of logs that has the key `labels`.
     pub(crate) fn is_labelled(self) -> bool {
-        use SourceKind::{Docker, Events, Files, Journal, Push, Syslog};
-        matches!(self, Files | Journal | Docker | Events | Push | Syslog)
+        use SourceKind::{Docker, Events, Files, Journal, Kafka, Push, Syslog};
+        matches!(self, Files | Journal | Docker | Events | Push | Syslog | Kafka)
     }
 
     /// Returns the labels that the gateway gives to its lines.
@@ -106,7 +114,7 @@ impl SourceKind {
             SourceKind::Journal => &JOURNAL_LABELS,
             SourceKind::Docker => &["job", "hostname", "stream"],
             SourceKind::Events => &["job", "namespace"],
-            SourceKind::Syslog => &["job"],
+            SourceKind::Syslog | SourceKind::Kafka => &["job"],
             _ => &[],
         }
     }

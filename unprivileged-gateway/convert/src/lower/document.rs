@@ -1,6 +1,6 @@
 //! Writes a completed graph as the document `gateway.yaml`. It takes no decisions, and reports nothing.
 
-use crate::graph::{Action, Destination, Graph, Section, Step, Test, as_label, exactly, parse_section};
+use crate::graph::{Action, Destination, Graph, Section, SourceKind, Step, Test, as_label, exactly, parse_section};
 use crate::yaml_output::{Map, Yaml};
 
 const ORDER: [&str; 15] = [
@@ -51,7 +51,10 @@ pub(super) fn document(graph: &Graph) -> Map {
         put_section(&mut out, &source.id.path(), source.section.clone());
     }
     let has = |section, key| matches!(out.get(section), Some(Yaml::Map(keys)) if keys.get(key).is_some());
-    let has_otlp = has("receive", "otlp") || has("logs", "journal") || has("logs", "journals");
+    let has_otlp = has("receive", "otlp")
+        || graph.sources.has(SourceKind::KafkaOtlp)
+        || has("logs", "journal")
+        || has("logs", "journals");
     for step in graph.steps.all() {
         out.extend("process", vec![stage(step, has_otlp).into()]);
     }

@@ -82,7 +82,7 @@ fn report_instances(conversion: &mut Conversion) {
     let of_otlp = graph.flows.iter().filter(|flow| flow.signal == Signal::Metrics && flow.is_from(&SourceName::Otlp));
     let reached: BTreeSet<_> = of_otlp.flat_map(|flow| &flow.to).collect();
     for to in graph.destinations.all() {
-        if to.id.kind != DestinationKind::Otlp && reached.contains(&to.at) {
+        if !matches!(to.id.kind, DestinationKind::Otlp | DestinationKind::Kafka) && reached.contains(&to.at) {
             let what =
                 "OTLP senders without `service.instance.id` get the label `instance` from their pod or their host";
             let fix = "check queries and alerts that compare whole series of such senders";

@@ -6,6 +6,7 @@
 
 use crate::connections;
 use crate::conversion::{Conversion, SourceSection, slug};
+use crate::features::kafka::{self, loki::Naming};
 use crate::features::log_files;
 use crate::features::log_sources::marks::INDISTINCT;
 use crate::features::log_sources::{self, Sources, docker, journal, push, syslog};
@@ -104,11 +105,18 @@ pub(crate) fn instances(conversion: &mut Conversion, all: &[SourceSection<'_>], 
     }
 }
 
-const INPUTS: [&str; 6] =
-    ["static_configs", "kubernetes_sd_configs", "docker_sd_configs", "journal", "syslog", "loki_push_api"];
+const INPUTS: [&str; 8] = [
+    "static_configs",
+    "kubernetes_sd_configs",
+    "docker_sd_configs",
+    "journal",
+    "syslog",
+    "loki_push_api",
+    "kafka",
+    "azure_event_hubs",
+];
 /// The inputs that are not built in.
-const OTHER_INPUTS: [&str; 7] =
-    ["kafka", "azure_event_hubs", "gelf", "gcplog", "cloudflare", "heroku_drain", "windows_events"];
+const OTHER_INPUTS: [&str; 5] = ["gelf", "gcplog", "cloudflare", "heroku_drain", "windows_events"];
 
 /// Connects a Promtail that keeps running these whole jobs. Each has the key of its input, and its clients.
 fn beside(conversion: &mut Conversion, jobs: &[(SourceSection<'_>, &str, BTreeSet<Position>)]) {
@@ -210,6 +218,13 @@ fn job<'a>(conversion: &mut Conversion, config: SourceSection<'a>, to: BTreeSet<
     }
     for inner in part.each("loki_push_api") {
         sources.add(&push::promtail(conversion, inner, &rules));
+    }
+    let naming = Naming { stem: &stem, default_group: "promtail" };
+    for inner in part.each("kafka") {
+        sources.add(&kafka::loki::kafka(conversion, inner, &rules, naming));
+    }
+    for inner in part.each("azure_event_hubs") {
+        sources.add(&kafka::loki::event_hubs(conversion, inner, &rules, naming));
     }
     sources.connect(&mut conversion.graph, part, &to);
     for key in INPUTS.into_iter().filter(|key| part.body.peek(key).is_some()) {

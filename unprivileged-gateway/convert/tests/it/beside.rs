@@ -59,13 +59,13 @@ fn each_target_of_the_blackbox_exporter_becomes_a_job() {
 #[test]
 fn another_receiver_sends_to_the_gateway_and_passes_its_processors() {
     let hide = "attributes: { actions: [ { key: a, action: delete } ] }";
-    let kafka = collector("kafka: { auth: { password: hunter2 } }", hide, OUT, "");
-    check(&kafka, &["receive: otlp: {}", r"delete_key(log.attributes, \a\)"], &["`kafka` is not built in"]);
-    let file = "endpoint: \"http://127.0.0.1:4318\" service: pipelines: logs/to-bulkhead: receivers: [ kafka ] \
+    let pulsar = collector("pulsar: { auth: { password: hunter2 } }", hide, OUT, "");
+    check(&pulsar, &["receive: otlp: {}", r"delete_key(log.attributes, \a\)"], &["`pulsar` is not built in"]);
+    let file = "endpoint: \"http://127.0.0.1:4318\" service: pipelines: logs/to-bulkhead: receivers: [ pulsar ] \
         exporters: [ otlphttp/bulkhead ]";
-    assert_in(&report(&kafka), &[file, "otelcol-contrib --config OLD_FILE"]);
+    assert_in(&report(&pulsar), &[file, "otelcol-contrib --config OLD_FILE"]);
     let guarded = "otlp: { protocols: { grpc: { endpoint: '0.0.0.0:1', tls: { cert_file: /c, key_file: /k } } } }";
-    let both = collector(&format!("{guarded}, kafka: {{}}"), "", OUT, "").replace("[otlp]", "[otlp, kafka]");
+    let both = collector(&format!("{guarded}, pulsar: {{}}"), "", OUT, "").replace("[otlp]", "[otlp, pulsar]");
     assert_in(&report(&both), &["otlp/bulkhead: # add the certificates", "endpoint: \"https://127.0.0.1:1\""]);
 }
 
@@ -78,39 +78,39 @@ fn a_listener_for_another_receiver_forwards_no_further_signals() {
 
 #[test]
 fn a_receiver_is_not_connected_if_its_records_would_return_to_their_queue() {
-    let text = collector(&format!("{OTLP}, kafka: {{}}"), "", &format!("kafka: {{}}, {OUT}"), "")
-        .replace("pipelines: {", "pipelines: { logs/out: { receivers: [kafka], exporters: [otlp_http] },");
+    let text = collector(&format!("{OTLP}, pulsar: {{}}"), "", &format!("pulsar: {{}}, {OUT}"), "")
+        .replace("pipelines: {", "pipelines: { logs/out: { receivers: [pulsar], exporters: [otlp_http] },");
     check(
         &text,
         &["http://out protocol: http signals: [ logs ] where: source: not: otlp"],
-        &["keep its pipelines in a Collector", "exporters.kafka"],
+        &["keep its pipelines in a Collector", "exporters.pulsar"],
     );
     assert!(!report(&text).contains("to-bulkhead"));
-    let alloy = "otelcol.receiver.otlp \"in\" {\nhttp { }\noutput { logs = [otelcol.exporter.kafka.k.input] }\n}\n\
-        otelcol.exporter.kafka \"k\" { }\n\
-        otelcol.receiver.kafka \"k\" {\noutput { logs = [otelcol.exporter.otlp.o.input] }\n}\n\
+    let alloy = "otelcol.receiver.otlp \"in\" {\nhttp { }\noutput { logs = [otelcol.exporter.pulsar.k.input] }\n}\n\
+        otelcol.exporter.pulsar \"k\" { }\n\
+        otelcol.receiver.pulsar \"k\" {\noutput { logs = [otelcol.exporter.otlp.o.input] }\n}\n\
         otelcol.exporter.otlp \"o\" {\nclient { endpoint = \"out:4317\" }\n}\n";
-    check(alloy, &[], &["keep it in Alloy", "`otelcol.exporter.kafka` is not built in"]);
+    check(alloy, &[], &["keep it in Alloy", "`otelcol.exporter.pulsar` is not built in"]);
 }
 
 #[test]
 fn another_exporter_gets_its_records_from_a_destination() {
-    let text = collector(OTLP, "", "kafka: { topic: a }", "");
-    check(&text, &["kafka: endpoint: http://127.0.0.1:14318 protocol: http signals: [ logs ]"], &["`kafka`"]);
-    assert_in(&report(&text), &["endpoint: \"127.0.0.1:14318\"", "[ otlp/from-bulkhead-1 ] exporters: [ kafka ]"]);
+    let text = collector(OTLP, "", "pulsar: { topic: a }", "");
+    check(&text, &["pulsar: endpoint: http://127.0.0.1:14318 protocol: http signals: [ logs ]"], &["`pulsar`"]);
+    assert_in(&report(&text), &["endpoint: \"127.0.0.1:14318\"", "[ otlp/from-bulkhead-1 ] exporters: [ pulsar ]"]);
 }
 
 #[test]
 fn other_sources_of_lines_push_to_the_gateway_if_they_took_the_same_way() {
     let source = |kind: &str, to: &str| format!("loki.source.{kind} \"s\" {{\nforward_to = [loki.{to}.receiver]\n}}\n");
     let step = "loki.process \"p\" {\nstage.drop { expression = \"x\" }\nforward_to = [loki.write.l.receiver]\n}\n";
-    let kafka = source("kafka", "process.p");
+    let gcplog = source("gcplog", "process.p");
     let gelf = source("gelf", "process.p");
-    let losses = ["kafka` is not built in", "gelf` is not built in"];
-    let result = check(&format!("{kafka}{gelf}{step}{LOKI}"), &["receive: loki: {}", "drop: line: x"], &losses);
+    let losses = ["gcplog` is not built in", "gelf` is not built in"];
+    let result = check(&format!("{gcplog}{gelf}{step}{LOKI}"), &["receive: loki: {}", "drop: line: x"], &losses);
     assert!(!result.contains("tenant"), "{result}");
-    check(&format!("{kafka}{}{step}{LOKI}", source("gelf", "write.l")), &[], &[losses[0], "keep it in Alloy"]);
-    let promtail = "clients: [ { url: 'http://l' } ]\nscrape_configs: [ { job_name: k, kafka: { topics: [ a ] } } ]\n";
-    check(promtail, &["receive: loki: {}"], &["`kafka` is not built in"]);
+    check(&format!("{gcplog}{}{step}{LOKI}", source("gelf", "write.l")), &[], &[losses[0], "keep it in Alloy"]);
+    let promtail = "clients: [ { url: 'http://l' } ]\nscrape_configs: [ { job_name: k, gcplog: { project_id: a } } ]\n";
+    check(promtail, &["receive: loki: {}"], &["`gcplog` is not built in"]);
     assert_in(&report(promtail), &["only the jobs `k`", "url: \"http://127.0.0.1:3500/loki/api/v1/push\""]);
 }

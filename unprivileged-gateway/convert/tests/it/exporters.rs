@@ -66,11 +66,11 @@ fn an_exporter_without_a_replacement_stays_in_alloy() {
 #[test]
 fn components_of_modules_get_valid_names_beside_the_gateway() {
     let text = "declare \"m\" {\n\
-        otelcol.receiver.otlp \"in\" {\nhttp { }\noutput { logs = [otelcol.exporter.kafka.k.input] }\n}\n\
-        otelcol.exporter.kafka \"k\" { }\n}\nm \"one\" { }\n";
+        otelcol.receiver.otlp \"in\" {\nhttp { }\noutput { logs = [otelcol.exporter.pulsar.k.input] }\n}\n\
+        otelcol.exporter.pulsar \"k\" { }\n}\nm \"one\" { }\n";
     let wanted = [
-        "logs = [otelcol.exporter.kafka.m_one_k.input]",
-        "// Copy m.one/otelcol.exporter.kafka.k out of its module as otelcol.exporter.kafka \"m_one_k\"",
+        "logs = [otelcol.exporter.pulsar.m_one_k.input]",
+        "// Copy m.one/otelcol.exporter.pulsar.k out of its module as otelcol.exporter.pulsar \"m_one_k\"",
     ];
     assert_in(&report(text), &wanted);
 }

@@ -14,6 +14,7 @@ mod exporters;
 mod filelog;
 mod forms;
 mod hostile;
+mod kafka;
 mod kubernetes;
 mod meaning;
 mod metrics;

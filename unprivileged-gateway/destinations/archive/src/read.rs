@@ -1,12 +1,12 @@
 //! Finds and fetches the row groups that may have records of a time range or of some traces.
 //!
-//! Directories exclude hours, the footers exclude row groups by their times, and one block of a Bloom filter excludes a
-//! row group for a trace. An object that cannot be read is skipped and named. A store that fails ends the scan.
+//! Directories exclude hours, the summaries exclude row groups by their times, and one block of a Bloom filter excludes
+//! a row group for a trace. An object that cannot be read is skipped and named. A store that fails ends the scan.
 //!
 //! Limitation: a span is found only if it begins at most [`LOOK_BACK_NS`] before the time range.
 
 use crate::bucket::{Bucket, BucketError, Listed};
-use crate::format::{Footer, Frames, GroupSummary, TAIL_BYTES, Unreadable};
+use crate::format::{Footer, Frames, GroupSummary, TAIL_BYTES, USUAL_COPY_BYTES, Unreadable, copy_bytes, decode_copy};
 use crate::hour::{self, HOUR_NS, Hour, LEVELS};
 use api::{ArchiveRead, SkippedObject};
 use bytes::Bytes;
@@ -250,6 +250,9 @@ impl Scan<'_> {
             Some(entry) => entry,
             None => (object.clone(), self.fetcher.footer(object).await?),
         };
+        if entry.1.groups.get(*index) != Some(summary) {
+            return Err(Unreadable::Damaged.into());
+        }
         self.footers.truncate(FOOTERS_MAX - 1);
         self.footers.push_front(entry);
 
@@ -335,9 +338,31 @@ impl Fetcher<'_> {
         Ok(bytes)
     }
 
-    async fn footer(&self, object: &Listed) -> Result<Footer, Failure> {
+    async fn locate_footer(&self, object: &Listed) -> Result<Range<u64>, Failure> {
         let tail = object.bytes.checked_sub(TAIL_BYTES).ok_or(Unreadable::Damaged)?..object.bytes;
-        let range = Footer::locate(object.bytes, &self.fetch(object, tail).await?)?;
+        Ok(Footer::locate(object.bytes, &self.fetch(object, tail).await?)?)
+    }
+
+    /// Reads them from their short copy if the object has one, and otherwise from its footer.
+    async fn summaries(&self, object: &Listed) -> Result<Arc<[GroupSummary]>, Failure> {
+        let footer = self.locate_footer(object).await?;
+        if let Some(start) = footer.start.checked_sub(USUAL_COPY_BYTES) {
+            let mut bytes = self.fetch(object, start..footer.start).await?;
+            if let Some(size) = copy_bytes(&bytes).filter(|size| *size > USUAL_COPY_BYTES) {
+                bytes = self.fetch(object, footer.start.saturating_sub(size)..footer.start).await?;
+            }
+            if let Some(summaries) = decode_copy(object.bytes, &bytes) {
+                return Ok(summaries);
+            }
+        }
+        Ok(self.footer_at(object, footer).await?.groups)
+    }
+
+    async fn footer(&self, object: &Listed) -> Result<Footer, Failure> {
+        self.footer_at(object, self.locate_footer(object).await?).await
+    }
+
+    async fn footer_at(&self, object: &Listed, range: Range<u64>) -> Result<Footer, Failure> {
         let bytes = self.fetch(object, range).await?;
         // The library trusts some of the numbers in a footer.
         let decode = std::panic::AssertUnwindSafe(|| Footer::decode(self.query.signal, object.bytes, &bytes));
@@ -350,8 +375,8 @@ impl Fetcher<'_> {
         let summaries = match known {
             Some(known) => known,
             None => {
-                let footer = self.unless_skipped(&object, self.footer(&object).await)?;
-                let Some(Footer { groups, .. }) = footer else { return Ok(Vec::new()) };
+                let groups = self.unless_skipped(&object, self.summaries(&object).await)?;
+                let Some(groups) = groups else { return Ok(Vec::new()) };
                 self.reader.summaries.lock().insert(key, groups.clone(), size_of_val(&*groups) + size_of::<Listed>());
                 groups
             }

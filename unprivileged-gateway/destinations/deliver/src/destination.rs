@@ -118,7 +118,7 @@ impl<'a> EncoderContext<'a> {
 
     pub(crate) fn for_connection(self) -> ConnectContext<'a> {
         let context = ConnectContext::new(self.settings.id().as_str(), self.settings.to(), self.signal);
-        ConnectContext { store: Some(self.store), transport: self.transport, ..context }
+        ConnectContext { node: &self.settings.node, store: Some(self.store), transport: self.transport, ..context }
     }
 }
 
@@ -128,6 +128,8 @@ pub(crate) struct ConnectContext<'a> {
     pub(crate) id: &'a str,
     pub(crate) to: DestinationRef<'a>,
     pub(crate) signal: Signal,
+    /// The value of `node.name`. It is empty while a configuration is only checked.
+    pub(crate) node: &'a str,
     /// It is `None` while a configuration is only checked.
     pub(crate) store: Option<&'a Store>,
     /// It is set only for a delivery loop.
@@ -138,6 +140,6 @@ pub(crate) struct ConnectContext<'a> {
 
 impl<'a> ConnectContext<'a> {
     pub(crate) fn new(id: &'a str, to: DestinationRef<'a>, signal: Signal) -> ConnectContext<'a> {
-        ConnectContext { id, to, signal, store: None, offers: None, transport: None }
+        ConnectContext { id, to, signal, node: "", store: None, offers: None, transport: None }
     }
 }

@@ -360,7 +360,7 @@ fn item_as_frame(header: &Header, format: ItemFormat, bytes: &Bytes) -> Option<F
                 labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
             )
         }
-        (ItemFormat::Otlp | ItemFormat::Line, _) => return None,
+        (ItemFormat::Otlp | ItemFormat::Line | ItemFormat::Message, _) => return None,
         // These are requests that only their own kind of destination takes.
         (ItemFormat::Loki | ItemFormat::Pyroscope | ItemFormat::RemoteWrite | ItemFormat::Series, _) => return None,
     };

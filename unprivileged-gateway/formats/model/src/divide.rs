@@ -42,7 +42,7 @@ pub(crate) const POINTS: [&[u32]; 5] = [
 ];
 
 /// Returns the nested messages that have one of these field numbers.
-pub(crate) fn messages<'a>(message: &'a [u8], numbers: &'a [u32]) -> impl Iterator<Item = (u32, &'a [u8])> {
+pub fn messages<'a>(message: &'a [u8], numbers: &'a [u32]) -> impl Iterator<Item = (u32, &'a [u8])> {
     Fields(message).readable().filter_map(|field| match field {
         (number, Value::Bytes(content)) if numbers.contains(&number) => Some((number, content)),
         _ => None,

@@ -2,10 +2,11 @@
 //!
 //! The watchdog is fed at half its interval, and only after the store has responded. A deadlock therefore causes a
 //! restart, but a full disk or an unreachable backend does not.
-//!
-//! Limitation: `NOTIFY_SOCKET` must be a path, and not an abstract name.
 
 use sd_notify::NotifyState;
+use std::io;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::Arc;
 use std::time::Duration;
 use telemetry::StatusSource;
@@ -55,9 +56,20 @@ async fn while_responding(source: Arc<dyn StatusSource>, interval: Duration, fee
 
 /// Does nothing if systemd did not start the process.
 fn notify(states: &[NotifyState<'_>]) {
-    if let Err(e) = sd_notify::notify(states) {
+    let Ok(socket) = std::env::var("NOTIFY_SOCKET") else { return };
+    if let Err(e) = send(&socket, states) {
         tracing::warn!("failed to send {} to systemd: {e}", states[0]);
     }
+}
+
+/// `sd_notify::notify` would take an abstract name for a path.
+fn send(socket: &str, states: &[NotifyState<'_>]) -> io::Result<usize> {
+    let address = match socket.strip_prefix('@') {
+        Some(name) => SocketAddr::from_abstract_name(name)?,
+        None => SocketAddr::from_pathname(socket)?,
+    };
+    let message = String::from_iter(states.iter().map(|state| format!("{state}\n")));
+    UnixDatagram::unbound()?.send_to_addr(message.as_bytes(), &address)
 }
 
 /// Joins the lines of `text`, because systemd would read each line as a separate variable.
@@ -75,6 +87,17 @@ mod tests {
     #[test]
     fn no_text_can_add_a_variable() {
         assert_eq!(line("serving\nMAINPID=1"), "serving; MAINPID=1");
+    }
+
+    #[test]
+    fn the_socket_may_have_an_abstract_name() {
+        let name = format!("bulkhead-test-notify-{}", std::process::id());
+        let systemd = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
+        send(&format!("@{name}"), &[NotifyState::Ready, NotifyState::Status("serving")]).unwrap();
+
+        let mut message = [0; 64];
+        let length = systemd.recv(&mut message).unwrap();
+        assert_eq!(&message[..length], b"READY=1\nSTATUS=serving\n");
     }
 
     /// A store that blocks while the flag is set. Each snapshot reports on the channel whether it blocked.

@@ -10,7 +10,7 @@ const LAYERS: [&[&str]; 12] = [
     &["gateway-library"],
     &["admin"],
     &["receive", "scrape", "deliver", "archive", "view", "peers"],
-    &["store", "render", "discovery"],
+    &["store", "render", "discovery", "kafka"],
     &["net", "component", "convert"],
     &["config", "telemetry", "pods", "frames"],
     &["process", "bloom"],
@@ -191,14 +191,16 @@ fn sources(dir: &Path, extension: &str, out: &mut Vec<PathBuf>) {
 fn unsafe_code_is_limited_to_the_allowed_files() {
     /// Each of these files starts with its justification:
     /// - `allocator.rs` implements the global allocator.
+    /// - `kafka_batches.rs` replaces the functions with which librdkafka decompresses without a limit.
     /// - `kernel_clock.rs` calls `adjtimex`, which nix does not expose.
     /// - `page_cache.rs` maps a file in order to give advice about its pages.
     /// - `ipc/src/sys.rs` reads the groups of a socket's peer, which nix does not expose.
     /// - `privileged-probe/src/sys.rs` adopts systemd's socket and verifies that forbidden system calls fail.
     /// - `parser_sandbox/sys.rs` forks and receives file descriptors.
     /// - `profiler/cells.rs` shares a table with the kernel, and `profiler/vdso.rs` reads the probe's own vDSO.
-    const ALLOWED: [&str; 8] = [
+    const ALLOWED: [&str; 9] = [
         "gateway/src/allocator.rs",
+        "gateway/src/kafka_batches.rs",
         "telemetry/src/kernel_clock.rs",
         "wal/src/page_cache.rs",
         "ipc/src/sys.rs",

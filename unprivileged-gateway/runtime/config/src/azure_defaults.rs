@@ -26,15 +26,16 @@ pub(crate) struct VariableDefault {
     pub(crate) variable: &'static str,
 }
 
-/// Decides the identity of each destination, and returns the defaults that follow from it.
+/// Decides the identity of each destination and each source of Kafka, and returns the defaults that follow from it.
 pub(crate) fn resolve(tree: &mut Node, variable: Variables<'_>) -> Vec<VariableDefault> {
     let mut defaults = Vec::new();
-    for kind in entries(tree).filter(|entry| entry.key == "send").flat_map(|send| entries(&mut send.node)) {
-        for destination in entries(&mut kind.node) {
-            for azure in entries(&mut destination.node).filter(|entry| entry.key == "azuread") {
+    for section in entries(tree).filter(|entry| entry.key == "send" || entry.key == "receive") {
+        for kind in entries(&mut section.node) {
+            for client in entries(&mut kind.node) {
+                let Some(azure) = entries(&mut client.node).find(|entry| entry.key == "azuread") else { continue };
                 prefer_federated_token(&mut azure.node, variable);
                 for (keys, variable, value) in values(&azure.node, variable) {
-                    let path = ["send", &kind.key, &destination.key, "azuread"].into_iter().chain(keys);
+                    let path = [&section.key[..], &kind.key, &client.key, "azuread"].into_iter().chain(keys);
                     defaults.push(VariableDefault { path: path.map(str::to_owned).collect(), value, variable });
                 }
             }

@@ -79,7 +79,7 @@ impl Credential {
 // This is the YAML form of a credential. Validation rejects more than one key before it is converted.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct CredentialKeys {
-    /// The user and password for HTTP basic authentication.
+    /// The user and password for HTTP basic authentication, or for SASL with Kafka.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     basic: Option<Basic>,
     /// The token for the `Authorization: Bearer` header. Prefer `bearer_file`.

@@ -21,6 +21,10 @@ impl Config {
             mask.add_common(to.common());
             mask.add_secrets(&to.secrets());
         }
+        for source in self.receive.kafka.values() {
+            mask.add_common(&source.common());
+            mask.add_secrets(&source.secrets());
+        }
         for access in self.listener_accesses() {
             match access.auth {
                 Auth::Bearer(source) => mask.add_source(source),
@@ -74,6 +78,9 @@ impl Config {
                 visit(PlainSecret::Url(address));
             }
             visit_common(common, visit);
+        }
+        for source in self.receive.kafka.values_mut() {
+            visit_credential(&mut source.credential, visit);
         }
         if let Some(scrape) = &mut self.scrape {
             for job in scrape.listed.values_mut() {
@@ -131,7 +138,11 @@ fn visit_route(route: &mut crate::Route, visit: Visit<'_>) {
 
 fn visit_common(common: &mut Common, visit: Visit<'_>) {
     visit_route(&mut common.route, visit);
-    match &mut common.credential {
+    visit_credential(&mut common.credential, visit);
+}
+
+fn visit_credential(credential: &mut Credential, visit: Visit<'_>) {
+    match credential {
         Credential::None | Credential::Basic(_) | Credential::Bearer(_) => {}
         Credential::OAuth2(oauth2) => visit_oauth2(oauth2, visit),
         Credential::AzureAd(azure) => {
@@ -203,7 +214,8 @@ impl SecretMask {
         }
     }
 
-    /// Adds the current values of credentials. The secret part of a shared access signature is also masked alone.
+    /// Adds the current values of credentials. The secret part of a shared access signature or a connection string is
+    /// also masked alone.
     pub fn add_secrets(&mut self, secrets: &[CredentialSecret]) {
         for secret in secrets {
             let value = match &secret.source {
@@ -212,8 +224,10 @@ impl SecretMask {
             };
             let Some(value) = value else { continue };
             self.add(value.expose());
-            if let Some((_, signature)) = value.expose().split_once("sig=") {
-                self.add(signature.split('&').next().unwrap_or_default());
+            for name in ["sig=", "SharedAccessKey="] {
+                if let Some((_, rest)) = value.expose().split_once(name) {
+                    self.add(rest.split(['&', ';']).next().unwrap_or_default());
+                }
             }
         }
     }
@@ -287,7 +301,12 @@ mod tests {
                     ("paths", json!([])),
                     ("role", json!("pod")),
                     ("tls", json!({})),
+                    ("topics", json!({})),
                 ] {
+                    // The rules of a source of Kafka make no URL.
+                    if key == "relabel" && fields.contains_key("topics") {
+                        continue;
+                    }
                     // The paths of profiles are a map.
                     if fields.get(key).is_some_and(|it| !(value.is_array() && matches!(it.shape, Schema::Map(_)))) {
                         object[key] = value;

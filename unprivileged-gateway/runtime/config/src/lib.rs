@@ -31,6 +31,8 @@ mod expand;
 mod file_version;
 mod finding;
 mod host_metrics;
+mod kafka;
+mod kafka_source;
 mod known_secrets;
 mod kubernetes;
 mod kubernetes_job;
@@ -93,6 +95,7 @@ pub use derived_stages::{StageMetric, StageSum};
 pub use destination::{Common, DestinationTls, OnQuarantineFull, OnRemove, OnWalFull, StartAt};
 pub use destination_kind::archive::{Archive, ArchivePlace, AwsCredentials};
 pub use destination_kind::edge::{Congestion, EdgeDestination, EdgeTransport};
+pub use destination_kind::kafka::{KafkaCompression, KafkaDestination, KafkaEncoding, KafkaLimits, KafkaTopics};
 pub use destination_kind::loki::{LineFormat, Loki, LokiLimits};
 pub use destination_kind::otlp::{Compression, OtlpDestination, OtlpLimits, Protocol, served_signals};
 pub use destination_kind::prometheus::{OFFER_PATH, Offer, OfferSettings};
@@ -103,6 +106,8 @@ pub use edge::{EDGE_PORT, EdgeJoin, EdgeReceiver};
 pub use file_version::FileVersion;
 pub use finding::{Finding, Findings, Severity};
 pub use ipc::no_break_space;
+pub use kafka::{EventHubs, KafkaAccess, KafkaCluster, PasswordMechanism};
+pub use kafka_source::{KafkaSource, MessageEncoding, SourceTopics};
 pub use kubernetes::{AnnotatedPods, Api, Collectors, Kubernetes, Monitors, is_namespace};
 pub use kubernetes_job::{AttachMetadata, KubernetesJob, Role, RoleObjects, RoleSelector};
 pub use label_selector::LabelSelector;
@@ -398,8 +403,8 @@ impl Default for Http {
     }
 }
 
-/// The listeners that receive data from senders.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// The listeners that receive data from senders, and the consumers of Kafka.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Receive {
     /// Receive OTLP over gRPC and HTTP. `{}` listens on ports 4317 and 4318 on loopback.
@@ -414,6 +419,9 @@ pub struct Receive {
     /// Receive syslog over UDP, TCP and TLS. Each entry is a listener with a name of your choice.
     #[serde(skip_serializing_if = "std::collections::BTreeMap::is_empty")]
     pub syslog: std::collections::BTreeMap<String, SyslogReceiver>,
+    /// Read topics of Kafka or Azure Event Hubs. Each entry is a source with a name of your choice.
+    #[serde(skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub kafka: std::collections::BTreeMap<String, KafkaSource>,
     /// Receive records from other gateways, over QUIC with mutual TLS.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub edge: Option<EdgeReceiver>,
@@ -423,14 +431,14 @@ impl Receive {
     /// The sections that take requests over HTTP or gRPC.
     fn receivers(&self) -> Vec<receiver::Receiver<'_>> {
         // The pattern names every field, so that a new section does not compile until it is listed.
-        let Receive { otlp, remote_write, loki, syslog: _, edge: _ } = self;
+        let Receive { otlp, remote_write, loki, syslog: _, kafka: _, edge: _ } = self;
         let otlp = otlp.iter().map(Otlp::receiver);
         let loki = loki.iter().map(LokiReceiver::receiver);
         otlp.chain(remote_write.iter().map(RemoteWriteReceiver::receiver)).chain(loki).collect()
     }
 
     fn tenant_headers(&mut self) -> impl Iterator<Item = &mut Option<String>> {
-        let Receive { otlp, remote_write, loki, syslog: _, edge: _ } = self;
+        let Receive { otlp, remote_write, loki, syslog: _, kafka: _, edge: _ } = self;
         let otlp = otlp.iter_mut().map(|it| &mut it.tenant_header);
         let remote_write = remote_write.iter_mut().map(|it| &mut it.tenant_header);
         otlp.chain(remote_write).chain(loki.iter_mut().map(|it| &mut it.tenant_header))
@@ -438,7 +446,7 @@ impl Receive {
 
     /// The section and the `max_request` of each receiver.
     fn request_limits(&mut self) -> Vec<(std::borrow::Cow<'static, str>, &mut u64)> {
-        let Receive { otlp, remote_write, loki, syslog: _, edge: _ } = self;
+        let Receive { otlp, remote_write, loki, syslog: _, kafka: _, edge: _ } = self;
         let otlp = otlp.iter_mut().map(|it| (it.receiver().access.section, &mut it.max_request));
         let remote_write = remote_write.iter_mut().map(|it| (it.receiver().access.section, &mut it.max_request));
         let loki = loki.iter_mut().map(|it| (it.receiver().access.section, &mut it.max_request));

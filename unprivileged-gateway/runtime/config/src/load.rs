@@ -367,11 +367,12 @@ impl<'a> Loader<'a> {
             };
             self.default(tree, &["probe", "socket"], &socket.0, socket.1);
         }
-        for name in series_defaults::needed(tree) {
-            self.default(tree, &["send", "otlp", &name, "series"], "true", "no other destination takes series");
+        for (kind, name) in series_defaults::needed(tree) {
+            self.default(tree, &["send", kind, &name, "series"], "true", "no other destination takes series");
         }
         let mut of_clouds = azure_defaults::resolve(tree, &|name| self.variable(name));
         of_clouds.extend(crate::destination_kind::archive::defaults(tree, &|name| self.variable(name)));
+        of_clouds.extend(crate::kafka::defaults(tree));
         for VariableDefault { path, value, variable } in &of_clouds {
             self.default(tree, &path.iter().map(String::as_str).collect::<Vec<_>>(), value, variable);
         }

@@ -5,8 +5,8 @@
 use crate::secret::MASK;
 
 /// A value is treated as a secret if its key contains one of these words, even if the key is unknown.
-const SECRET_WORDS: [&str; 8] =
-    ["password", "passwd", "pasword", "secret", "token", "bearer", "authorization", "api-key"];
+const SECRET_WORDS: [&str; 9] =
+    ["password", "connection-string", "passwd", "pasword", "secret", "token", "bearer", "authorization", "api-key"];
 
 /// The maximum length of a path that a message quotes.
 const PATH_CHARS_MAX: usize = 200;

@@ -194,12 +194,12 @@ fn struct_of(schema: &Json, properties: &Map<String, Json>) -> Option<Schema> {
     for (key, value) in properties {
         fields.insert(key.clone(), Field { shape: shape_of(value)?, required: is_required(key) });
     }
-    // These credentials are mutually exclusive. A destination, which is recognised by its `timeout`, may have none.
+    // These credentials are mutually exclusive. A client, which is recognised by its `azuread`, may have none.
     let groups = [
         (true, &["password_file", "password"][..]),
         (true, &["client_secret_file", "client_secret"][..]),
         (false, &AzureAd::IDENTITY_KEYS[..]),
-        if fields.contains_key("timeout") {
+        if fields.contains_key("azuread") {
             (false, &Credential::KEYS[..])
         } else if fields.contains_key("tenant_tokens") {
             (true, &["bearer_file", "bearer", "basic", "tenant_tokens"][..])

@@ -1,4 +1,4 @@
-//! Finds the OTLP destinations whose `series` is `true` by default, because scraped series would otherwise go nowhere.
+//! Finds the destinations whose `series` is `true` by default, because scraped series would otherwise go nowhere.
 
 use crate::DestinationKind;
 use crate::yaml_tree::{Entry, Node, Value};
@@ -6,8 +6,9 @@ use crate::yaml_tree::{Entry, Node, Value};
 /// The sections that may yield series, which are not OTLP.
 const SOURCES: [&[&str]; 3] = [&["scrape"], &["receive", "remote_write"], &["receive", "edge"]];
 
-/// Returns the OTLP destinations that have metrics, unless there are no series or a destination takes them.
-pub(crate) fn needed(tree: &Node) -> Vec<String> {
+/// Returns the kinds and names of the destinations that could take series as OTLP metrics, unless there are no series
+/// or a destination takes them.
+pub(crate) fn needed(tree: &Node) -> Vec<(&'static str, String)> {
     let has_series = SOURCES.iter().any(|path| map_at(tree, path).is_some());
     let destinations = |kind: &str| {
         let entries = map_at(tree, &["send", kind]).unwrap_or_default().iter();
@@ -15,13 +16,15 @@ pub(crate) fn needed(tree: &Node) -> Vec<String> {
     };
     let states_series = |to: &Entry| to.node.entry("series").is_some_and(|series| is_text(&series.node, "true"));
     let mut kinds = DestinationKind::ALL.iter().filter(|kind| kind.facts().takes_series);
-    let is_taken =
-        kinds.any(|kind| destinations(kind.name()).next().is_some()) || destinations("otlp").any(states_series);
+    let translating = DestinationKind::ALL.iter().filter(|kind| kind.facts().translates_series).map(|kind| kind.name());
+    let candidates = Vec::from_iter(translating.flat_map(|kind| destinations(kind).map(move |to| (kind, to))));
+    let is_taken = kinds.any(|kind| destinations(kind.name()).next().is_some())
+        || candidates.iter().any(|(_, to)| states_series(to));
 
     if !has_series || is_taken {
         return Vec::new();
     }
-    destinations("otlp").map(|to| to.key.clone()).collect()
+    candidates.into_iter().map(|(kind, to)| (kind, to.key.clone())).collect()
 }
 
 fn map_at<'a>(tree: &'a Node, path: &[&str]) -> Option<&'a [Entry]> {

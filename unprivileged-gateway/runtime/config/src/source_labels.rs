@@ -27,3 +27,20 @@ impl LabelKeys<'_> {
         })
     }
 }
+
+type Names = BTreeMap<String, String>;
+
+/// Returns `labels` with a `job`, and `field_labels` or else the `usual` pairs of a label and a field.
+pub(crate) fn with_defaults(
+    labels: &Names,
+    field_labels: Option<&Names>,
+    job: &str,
+    usual: &[(&str, &str)],
+) -> (Names, Names) {
+    let mut labels = labels.clone();
+    labels.entry("job".to_owned()).or_insert_with(|| job.to_owned());
+    // A label that the operator has fixed is not replaced by a default.
+    let usual = usual.iter().filter(|(label, _)| !labels.contains_key(*label));
+    let usual = usual.map(|(label, field)| ((*label).to_owned(), (*field).to_owned())).collect();
+    (labels, field_labels.cloned().unwrap_or(usual))
+}

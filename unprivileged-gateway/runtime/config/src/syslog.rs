@@ -1,5 +1,6 @@
 //! Settings of `receive.syslog`: named listeners for syslog over UDP, TCP and TLS.
 
+use crate::source_labels::with_defaults;
 use crate::unit::DurationText;
 use crate::unit::{self, AddressOrOffText, SizeText};
 use crate::{Access, Auth, LabelKeys, Listener, Otlp, Relabel, ServerTls, TimeSource};
@@ -131,14 +132,9 @@ impl SyslogReceiver {
 
     /// Calls `read` with `labels`, `field_labels` and `relabel`, after their defaults have been filled in.
     pub fn with_label_keys<T>(&self, read: impl FnOnce(LabelKeys<'_>) -> T) -> T {
-        let mut labels = self.labels.clone();
-        labels.entry("job".to_owned()).or_insert_with(|| "syslog".to_owned());
-        // A label that the operator has fixed is not replaced by a default.
-        let usual = [("host", "hostname"), ("app", "app_name")].into_iter();
-        let usual = usual.filter(|(label, _)| !labels.contains_key(*label));
-        let usual = usual.map(|(label, field)| (label.to_owned(), field.to_owned())).collect();
-        let field_labels = self.field_labels.as_ref().unwrap_or(&usual);
-        read(LabelKeys { labels: &labels, field_labels, relabel: &self.relabel })
+        let usual = [("host", "hostname"), ("app", "app_name")];
+        let (labels, field_labels) = with_defaults(&self.labels, self.field_labels.as_ref(), "syslog", &usual);
+        read(LabelKeys { labels: &labels, field_labels: &field_labels, relabel: &self.relabel })
     }
 
     /// Returns the configured encoding, or `None` if it is not set, unknown, or does not contain ASCII.

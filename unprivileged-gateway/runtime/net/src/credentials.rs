@@ -3,6 +3,7 @@
 use crate::http::{NoReply, SetupError, destination_settings};
 use crate::oauth2::TokenSource;
 use config::{Common, Credential, Secret, SecretMask};
+use std::time::Duration;
 
 /// The headers and credentials of a destination.
 pub struct Credentials {
@@ -57,6 +58,15 @@ impl Credentials {
             add("authorization", &format!("Bearer {}", token.expose()))?;
         }
         Ok(Authorization { headers, token })
+    }
+
+    /// Reads or fetches a token for a protocol other than HTTP. Returns it with its lifetime, if that is known.
+    pub async fn new_token(&self) -> Result<(Secret, Option<Duration>), NoReply> {
+        match (&self.common.credential, &self.tokens) {
+            (_, Some(tokens)) => tokens.new_token().await.map_err(NoReply::not_sent),
+            (Credential::Bearer(token), None) => Ok((token.read().map_err(NoReply::not_sent)?, None)),
+            (_, None) => Err(NoReply::not_sent("the credential is not a token")),
+        }
     }
 
     /// Discards a token that the backend did not accept.

@@ -24,6 +24,7 @@ pub(super) fn own(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<Famil
     families.push(telemetry.problems().family());
     families.extend(telemetry.components().families());
     families.extend(telemetry.listeners().families());
+    families.push(telemetry.kafka_lags().family());
     families.extend(telemetry.attributions().families());
     families.extend(telemetry.span_metrics().families());
     families.extend(telemetry.usage().families());

@@ -23,6 +23,7 @@ mod families;
 pub mod fleet;
 mod histogram;
 pub mod incidents;
+pub mod kafka;
 pub mod kernel_clock;
 pub mod kubernetes;
 mod labels;
@@ -129,6 +130,7 @@ struct Inner {
     probe: Probe,
     problems: problems::Problems,
     listeners: Listeners,
+    kafka_lags: kafka::KafkaLags,
     components: Components,
     span_metrics: SpanMetrics,
     attributions: attribution::Attributions,
@@ -219,6 +221,7 @@ impl Telemetry {
             probe: Probe::default(),
             problems: problems::Problems::default(),
             listeners: Listeners::default(),
+            kafka_lags: kafka::KafkaLags::default(),
             components: Components::default(),
             span_metrics: SpanMetrics::default(),
             attributions: attribution::Attributions::default(),
@@ -406,6 +409,10 @@ impl Telemetry {
 
     pub fn listeners(&self) -> &Listeners {
         &self.0.listeners
+    }
+
+    pub fn kafka_lags(&self) -> &kafka::KafkaLags {
+        &self.0.kafka_lags
     }
 
     pub fn attributions(&self) -> &attribution::Attributions {

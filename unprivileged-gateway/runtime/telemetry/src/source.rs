@@ -64,6 +64,7 @@ sources! {
     RemoteWrite: "remote_write", "Remote write", [Metrics], Acknowledged, Listener;
     Loki: "loki", "Loki push", [Logs], Acknowledged, Listener;
     Syslog: "syslog", "Syslog", [Logs], Once, Listener;
+    Kafka: "kafka", "Kafka", [Logs, Traces, Metrics], Acknowledged, Other;
     Probe: "probe", "Probe", [Logs, Profiles], Pipelined, Other;
     Journal: "journal", "Journal", [Logs], Acknowledged, Other;
     Docker: "docker", "Containers", [Logs], Pipelined, Other;

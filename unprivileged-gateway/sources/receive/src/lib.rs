@@ -1,4 +1,4 @@
-//! Sources that send to the gateway: the listeners, the [`probe`] and the [`journal`].
+//! Sources that send to the gateway: the listeners, the [`probe`], the [`journal`] and [`mod@kafka`].
 //!
 //! Each appends to the store and acknowledges only what is synced. [`listener`] holds what the listeners share.
 //! One listener receives nothing: [`offer`] shows metrics to scrapers.
@@ -11,6 +11,7 @@
 //!   `probe/containers.rs` labels the containers of a plain host, and `probe/stacks.rs` turns stack tables into pprof.
 
 pub mod journal;
+pub mod kafka;
 pub mod listener;
 pub mod loki;
 mod offer;
@@ -36,6 +37,7 @@ pub fn add_components(
     all.add(remote_write::RemoteWriteSettings::of(config), &(services.clone(), remote_write.clone()));
     all.add(loki::LokiSettings::of(config), services);
     all.add(syslog::SyslogSettings::of(config), services);
+    all.add(kafka::KafkaSettings::of(config), services);
     all.add(offer::OfferListener::all(config), services);
     all.add(journal::JournalSettings::of(config), &services.storage.intake);
     if let Some(state) = probe {

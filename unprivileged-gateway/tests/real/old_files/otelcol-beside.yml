@@ -2,8 +2,8 @@
 receivers:
   zipkin: { protocols: { http: { endpoint: "127.0.0.1:@otlp@" } } }
 exporters:
-  kafka: { endpoint: "http://@backend@/out" }
+  pulsar: { endpoint: "http://@backend@/out" }
 service:
   telemetry: { metrics: { level: none } }
   pipelines:
-    traces: { receivers: [ zipkin ], exporters: [ kafka ] }
+    traces: { receivers: [ zipkin ], exporters: [ pulsar ] }

@@ -10,10 +10,15 @@ use crate::value::Text;
 use crate::yaml_output::{Map, Yaml};
 
 /// The labels that rules read under another name in the gateway.
-const RENAMED: [(&str, &str); 1] = [("__syslog_connection_ip_address", "__syslog_message_sender_address")];
+const RENAMED: [(&str, &str); 2] = [
+    ("__syslog_connection_ip_address", "__syslog_message_sender_address"),
+    ("__azure_event_hubs_category", "__meta_kafka_category"),
+];
 
 /// The beginnings of the names that only the old programs give to rules.
-const MISSING: [&str; 6] = [
+const MISSING: [&str; 8] = [
+    "__meta_kafka_member_id",
+    "__meta_kafka_message_offset",
     "__syslog_connection_hostname",
     "__meta_docker_container_network_mode",
     "__meta_docker_container_log_stream",
@@ -49,7 +54,7 @@ pub(super) fn put_rules(conversion: &mut Conversion, rules: &[SourceSection<'_>]
 }
 
 /// Converts `labels` and the rules, and reports the built-in labels that the old program did not set.
-pub(super) fn put_all(
+pub(crate) fn put_all(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
     kind: SourceKind,

@@ -3,7 +3,7 @@
 pub(crate) mod docker;
 pub(crate) mod events;
 pub(crate) mod journal;
-mod labels;
+pub(crate) mod labels;
 pub(crate) mod marks;
 pub(crate) mod push;
 pub(crate) mod syslog;

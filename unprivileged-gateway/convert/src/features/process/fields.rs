@@ -290,7 +290,9 @@ fn make_metadata(conversion: &Conversion, context: &mut StageContext, name: &str
     let field = field(conversion, context, from)?.ok_or_else(|| format!("`{from}` is not a field in the gateway"))?;
     if let Some(ValueOrigin { path, .. }) = field.iter().find(|origin| origin.parser.is_none()) {
         // Statements see the labels of pushed lines as attributes already, so they cannot move them.
-        let is_pushed = [SourceKind::Push, SourceKind::Syslog].into_iter().any(|it| conversion.graph.sources.has(it));
+        let is_pushed = [SourceKind::Push, SourceKind::Syslog, SourceKind::Kafka]
+            .into_iter()
+            .any(|it| conversion.graph.sources.has(it));
         if field.len() > 1 || path == "stream" || is_pushed {
             return Err(format!("`{from}` is a label, and remains one"));
         }

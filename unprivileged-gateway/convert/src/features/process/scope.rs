@@ -5,7 +5,7 @@
 
 use crate::conversion::Conversion;
 use crate::features::log_sources::Sources;
-use crate::graph::{Branch, Signal, Step, Test, Tests, are_disjoint};
+use crate::graph::{Branch, Signal, SourceId, Step, Test, Tests, are_disjoint};
 use std::collections::BTreeSet;
 
 /// The reason why a step is lost if it has no scope.
@@ -21,6 +21,8 @@ pub(crate) enum Scope {
 #[derive(Clone)]
 pub(crate) enum RecordSource {
     Otlp,
+    /// OTLP from the topics of Kafka.
+    Kafka(SourceId),
     /// The metrics of spans, which have the form of OTLP.
     SpanMetrics,
     Lines(Sources),
@@ -39,6 +41,9 @@ pub(crate) fn select(
     if others.is_empty() {
         return Some(Tests::new());
     }
+    if let Some(tests) = by_source(mine, others) {
+        return Some(tests);
+    }
     let tests = if signal == Signal::Logs { of_logs(conversion, mine, others) } else { of_metrics(mine, others) }?;
     // A step that has changed the field on these records would hide them from the condition.
     let is_hidden = |step: &Step, test: &Test| {
@@ -55,7 +60,20 @@ pub(crate) fn select(
 }
 
 fn is_otlp(origin: &RecordSource) -> bool {
-    matches!(origin, RecordSource::Otlp | RecordSource::SpanMetrics)
+    matches!(origin, RecordSource::Otlp | RecordSource::Kafka(_) | RecordSource::SpanMetrics)
+}
+
+/// Returns a condition on `source`, if one of the origins is Kafka and all of `mine` have a name that no other has.
+fn by_source(mine: &[RecordSource], others: &[RecordSource]) -> Option<Tests> {
+    let name = |origin: &RecordSource| match origin {
+        RecordSource::Otlp => Some("otlp".to_owned()),
+        RecordSource::Kafka(id) => Some(id.source_name().to_string()),
+        _ => None,
+    };
+    let own: BTreeSet<String> = mine.iter().map(name).collect::<Option<_>>()?;
+    let has_kafka = mine.iter().chain(others).any(|origin| matches!(origin, RecordSource::Kafka(_)));
+    let is_apart = !others.iter().filter_map(name).any(|other| own.contains(&other));
+    (has_kafka && is_apart).then(|| vec![Test::new("source", Vec::from_iter(own).join("|"))])
 }
 
 /// Returns the sources of these origins, if all of them read lines.

@@ -263,7 +263,7 @@ fn is_collected_once(source: &Source) -> bool {
             source.section.keys.write(0, &mut text);
             !text.contains("clustered: false")
         }
-        _ => kind.is_listener() || kind.is_derived(),
+        _ => kind.is_listener() || kind.is_consumer() || kind.is_derived(),
     }
 }
 

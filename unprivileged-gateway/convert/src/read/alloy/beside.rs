@@ -64,7 +64,7 @@ impl Beside {
 /// Connects the sources that are not built in. Call it after all other sources.
 pub(super) fn inputs(alloy: &mut AlloyConversion<'_>) {
     let graph = alloy.graph;
-    for at in (0..graph.components.len()).filter(|at| is_output(&graph.components[*at].kind) && graph.has_source(*at)) {
+    for at in (0..graph.components.len()).filter(|at| is_output(&graph.components[*at]) && graph.has_source(*at)) {
         alloy.beside.keep(graph, at, false);
     }
     let mut pushing: Option<(usize, Sources)> = None;

@@ -1,11 +1,11 @@
 //! Converts the components that become destinations.
 
-use super::graph::{Component, ComponentGraph, destination_kind, is_output};
+use super::graph::{Component, ComponentGraph, KAFKA_EXPORTER, destination_kind, is_output};
 use super::state::AlloyConversion;
 use super::{beside, settings};
 use crate::conversion::{Conversion, SourceSection, slug};
 use crate::features::access::SENDING;
-use crate::features::{access, otlp, relabel};
+use crate::features::{access, kafka, otlp, relabel};
 use crate::graph::{Destination, DestinationId, DestinationKind};
 use crate::names::free_name;
 use crate::value::{Setting, Value};
@@ -158,8 +158,11 @@ fn exporter(alloy: &mut AlloyConversion<'_>, at: usize, to: &mut Destination) {
     to.signals = alloy.graph.arriving(at).collect();
     to.has_series = alloy.graph.gets_series(at);
     super::processors::put_sampling(alloy, at, to);
-    if is_output(&alloy.graph.components[at].kind) {
+    if is_output(&alloy.graph.components[at]) {
         return beside::output(alloy, at, to.keys());
+    }
+    if alloy.graph.components[at].kind == KAFKA_EXPORTER {
+        return kafka::otel::exporter(&mut alloy.conversion, part, to);
     }
     let conversion = &mut alloy.conversion;
     let Some(client) = part.below("client") else {

@@ -24,10 +24,21 @@ pub(super) fn is_step(kind: &str) -> bool {
         || matches!(kind, "otelcol.receiver.loki" | "otelcol.receiver.prometheus")
 }
 
-/// Returns whether a component gets its records from the gateway.
-pub(super) fn is_output(kind: &str) -> bool {
-    let known = ["otlp", "otlphttp", "loki", "prometheus", "debug", "logging"];
-    kind.strip_prefix("otelcol.exporter.").is_some_and(|name| !known.contains(&name))
+pub(super) const KAFKA_EXPORTER: &str = "otelcol.exporter.kafka";
+
+/// Returns whether a component is an exporter that gets OTLP and sends it out of Alloy.
+fn is_sender(kind: &str) -> bool {
+    let others = ["loki", "prometheus", "debug", "logging"];
+    kind.strip_prefix("otelcol.exporter.").is_some_and(|name| !others.contains(&name))
+}
+
+/// Returns whether a component stays in Alloy, and gets its records from the gateway.
+pub(super) fn is_output(component: &Component) -> bool {
+    match component.kind.as_str() {
+        "otelcol.exporter.otlp" | "otelcol.exporter.otlphttp" => false,
+        KAFKA_EXPORTER => !crate::features::kafka::otel::is_convertible_exporter(&component.body),
+        kind => is_sender(kind),
+    }
 }
 
 /// Returns the kind of destination that a component becomes.
@@ -36,8 +47,7 @@ pub(super) fn destination_kind(kind: &str) -> Option<DestinationKind> {
         "loki.write" => DestinationKind::Loki,
         "prometheus.remote_write" => DestinationKind::RemoteWrite,
         "pyroscope.write" => DestinationKind::Pyroscope,
-        "otelcol.exporter.otlp" | "otelcol.exporter.otlphttp" => DestinationKind::Otlp,
-        _ if is_output(kind) => DestinationKind::Otlp,
+        _ if is_sender(kind) => DestinationKind::Otlp,
         _ => return None,
     })
 }
@@ -98,7 +108,7 @@ impl ComponentGraph {
 
     fn connect(&mut self, from: usize) {
         let Component { kind, body, .. } = &self.components[from];
-        if is_output(kind) {
+        if is_sender(kind) {
             return;
         }
         let mut edges = Vec::new();

@@ -138,7 +138,7 @@ pub(super) fn api_logs(alloy: &mut AlloyConversion<'_>, at: usize) {
 }
 
 /// Returns the rules that `relabel_rules` refers to.
-fn rules<'a>(alloy: &mut AlloyConversion<'a>, part: SourceSection<'a>) -> Vec<SourceSection<'a>> {
+pub(super) fn rules<'a>(alloy: &mut AlloyConversion<'a>, part: SourceSection<'a>) -> Vec<SourceSection<'a>> {
     let Some(entry) = part.body.take("relabel_rules") else { return Vec::new() };
     let [found] = alloy.graph.named_in(&entry.value)[..] else {
         let what = "its `relabel_rules` do not refer to one component in these files, so they are not applied";

@@ -8,6 +8,7 @@ mod connections;
 mod destinations;
 mod evaluate;
 mod graph;
+mod kafka;
 mod lex;
 mod library;
 mod log_inputs;
@@ -46,6 +47,7 @@ pub(crate) fn convert(Flat { components, globals, unexpanded }: Flat, mut conver
         jobs: BTreeMap::new(),
         built_in_jobs: Vec::new(),
         log_sources: BTreeMap::new(),
+        kafka_sources: BTreeMap::new(),
         places: destinations::places(&graph),
         moved: BTreeMap::new(),
         fed_by_modules: graph.reached(&unexpanded.iter().flat_map(|it| graph.named_in(it)).collect::<Vec<_>>(), None),
@@ -103,6 +105,9 @@ impl AlloyConversion<'_> {
             "loki.source.api" => log_inputs::push,
             "loki.source.kubernetes_events" => log_inputs::events,
             "otelcol.receiver.syslog" => log_inputs::collector_syslog,
+            "loki.source.kafka" => kafka::lines,
+            "loki.source.azure_event_hubs" => kafka::event_hubs,
+            "otelcol.receiver.kafka" if kafka::is_convertible(self, at) => kafka::receiver,
             "prometheus.scrape" => scrape::scrape,
             "prometheus.receive_http" => log_inputs::remote_write,
             "prometheus.operator.servicemonitors"
@@ -150,6 +155,7 @@ impl AlloyConversion<'_> {
                 "pyroscope.receive_http" => (SourceName::Otlp, &[Signal::Profiles]),
                 "pyroscope.scrape" => (SourceName::Pull, &[Signal::Profiles]),
                 "pyroscope.ebpf" => (SourceName::Probe, &[Signal::Profiles]),
+                _ if self.kafka_sources.contains_key(&at) => (self.kafka_sources[&at].source_name(), &Signal::OF_OTLP),
                 _ if kind.starts_with("otelcol.receiver.") && !self.log_sources.contains_key(&at) => {
                     (SourceName::Otlp, &[Signal::Logs, Signal::Metrics, Signal::Traces])
                 }
@@ -162,8 +168,9 @@ impl AlloyConversion<'_> {
             };
             for signal in signals {
                 let flow = Flow::new(part, *signal, name.clone(), self.end_positions(at, *signal));
-                // A source that stays in Alloy still sends only the signals that were connected.
-                if flow.to.is_empty() && self.beside.components.contains(&at) {
+                // A source that stays in Alloy, or one of Kafka, has only the signals that were connected.
+                if flow.to.is_empty() && (self.beside.components.contains(&at) || self.kafka_sources.contains_key(&at))
+                {
                     continue;
                 }
                 let jobs = self.jobs.get(&at).filter(|_| kind == "prometheus.scrape").cloned().unwrap_or_default();

@@ -73,6 +73,7 @@ impl AlloyConversion<'_> {
     fn origin(&self, source: usize) -> RecordSource {
         match (self.log_sources.get(&source), self.graph.components[source].kind.as_str()) {
             (Some(sources), _) => RecordSource::Lines(sources.clone()),
+            _ if self.kafka_sources.contains_key(&source) => RecordSource::Kafka(self.kafka_sources[&source].clone()),
             (_, "prometheus.receive_http") => RecordSource::RemoteWrite,
             (_, kind) if kind.starts_with("prometheus.") => {
                 RecordSource::Scrapes(self.job_mark(source).map(|job| job.regex))

@@ -19,6 +19,8 @@ pub(super) struct AlloyConversion<'a> {
     pub(super) built_in_jobs: Vec<(usize, SourceId)>,
     /// What each source of logs other than OTLP became, by its index in the graph.
     pub(super) log_sources: BTreeMap<usize, Sources>,
+    /// What the receivers that read OTLP from Kafka became.
+    pub(super) kafka_sources: BTreeMap<usize, crate::graph::SourceId>,
     /// The destinations that each component becomes.
     pub(super) places: Vec<Vec<DestinationId>>,
     /// The keys that steps have moved to each destination.

@@ -104,22 +104,18 @@ fn put_s3(conversion: &mut Conversion, exporter: SourceSection<'_>, out: &mut Ma
 /// The exporter has a container for each signal.
 fn put_containers(conversion: &mut Conversion, part: SourceSection<'_>, to: &mut Destination) {
     let names = part.below("container");
-    for signal in to.signals.clone() {
+    let mut addresses = Vec::new();
+    for &signal in &to.signals {
         let key = signal.to_string();
         let name = names.and_then(|names| conversion.text(names, &key)).unwrap_or(key.into());
         let mut address = Map::default();
         address.put("url", Yaml::Text(Text::from("az://").join(name)));
-        to.addresses.push((signal, address));
+        addresses.push((signal, address));
     }
     if let Some(names) = names {
         names.body.mark_all_used();
     }
-
-    let Some((_, first)) = to.addresses.first().cloned() else { return };
-    to.keys().add(&first);
-    if to.addresses.iter().all(|(_, address)| *address == first) {
-        to.addresses.clear();
-    }
+    to.put_by_signal(addresses);
 }
 
 fn put_account(conversion: &mut Conversion, exporter: SourceSection<'_>, out: &mut Map) {

@@ -3,7 +3,7 @@
 use super::{LOCAL, archives, kind, stem};
 use crate::conversion::{Conversion, SourceSection};
 use crate::features::access::SENDING;
-use crate::features::{access, listener, otlp};
+use crate::features::{access, kafka, listener, otlp};
 use crate::graph::{Destination, DestinationKind, Signal};
 use crate::value::{Text, Value};
 use crate::yaml_output::{Map, Yaml};
@@ -66,6 +66,11 @@ pub(super) fn exporter(
         "prometheus" => {
             let out = offer(conversion, part, root);
             add_destination(conversion, part, Destination::new(DestinationKind::Prometheus, &stem(name), part.at, out));
+            return true;
+        }
+        "kafka" if kafka::otel::is_convertible_exporter(part.body) => {
+            kafka::otel::exporter(conversion, part, &mut of_otlp);
+            add_destination(conversion, part, of_otlp);
             return true;
         }
         kind if archives::KINDS.contains(&kind) => return archives::exporter(conversion, part, kind, &of_otlp),

@@ -16,7 +16,7 @@ use crate::features::log_sources::Sources;
 use crate::features::log_sources::marks::INDISTINCT;
 use crate::features::process::otel;
 use crate::features::process::scope::RecordSource;
-use crate::features::{connectors, count, filelog, ports, tail_sampling};
+use crate::features::{connectors, count, filelog, kafka, ports, tail_sampling};
 use crate::graph::{Destination, Flow, Signal, SourceName, Tests};
 use crate::read::input::Document;
 use crate::source::Position;
@@ -189,12 +189,18 @@ impl<'a> Service<'a> {
             let sources = filelog::files(conversion, part, &slug(name));
             self.file_logs.push((one.entry, sources.clone()));
             Some(RecordSource::Lines(sources))
+        } else if kind(name) == "kafka" {
+            kafka::otel::receiver(conversion, part, &signals, &stem(name))
         } else {
             receiver(conversion, part, name, self.root, self.ends(name, Signal::Metrics))
         };
         let flow = |signal| Flow::new(part, signal, SourceName::Otlp, self.ends(name, signal));
         match &origin {
             Some(RecordSource::Otlp) => conversion.graph.flows.extend(Signal::OF_OTLP.map(flow)),
+            Some(RecordSource::Kafka(id)) => {
+                let of_kafka = |signal: &Signal| Flow { names: vec![id.source_name()], ..flow(*signal) };
+                conversion.graph.flows.extend(signals.iter().map(of_kafka));
+            }
             Some(RecordSource::Lines(sources)) => {
                 sources.connect(&mut conversion.graph, part, &self.ends(name, Signal::Logs))
             }

@@ -172,7 +172,7 @@ pub(crate) fn with_hint(files: &Files, error: SyntaxError) -> SyntaxError {
 fn program_of(body: &Body) -> Option<Program> {
     let has = |body: &Body, paths: &[&str]| paths.iter().any(|path| find(body, path).is_some());
     let reads_logs = |job: &Body| {
-        has(job, &["pipeline_stages", "journal", "syslog", "loki_push_api"])
+        has(job, &["pipeline_stages", "journal", "syslog", "loki_push_api", "kafka", "azure_event_hubs"])
             || items(job, "static_configs").any(|group| has(group, &["labels/__path__"]))
     };
     Some(match () {

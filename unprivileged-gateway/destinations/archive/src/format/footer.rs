@@ -24,7 +24,7 @@ pub(super) const CHECKSUMS_KEY: &str = "bulkhead.checksums";
 /// The end of a file, which has the size of its footer.
 pub(crate) const TAIL_BYTES: u64 = FOOTER_SIZE as u64;
 /// No batch has enough row groups for a larger footer.
-const FOOTER_BYTES_MAX: u64 = 4 << 20;
+pub(super) const FOOTER_BYTES_MAX: u64 = 4 << 20;
 /// A row group exceeds its usual size by at most one record, which a column and the rest may both hold.
 const GROUP_BYTES_MAX: u64 = 3 * wal::PAYLOAD_BYTES_MAX as u64;
 const BLOOM_BLOCK_BYTES: u64 = 32;
@@ -52,7 +52,7 @@ pub(crate) struct Footer {
     pub(crate) groups: Arc<[GroupSummary]>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct GroupSummary {
     /// The first and the last time at which a record begins, in Unix nanoseconds.
     pub(crate) starts: RangeInclusive<u64>,
@@ -126,27 +126,39 @@ pub(super) fn needed_columns(signal: Signal) -> Range<usize> {
     GROUP.len()..schema::all(signal).count()
 }
 
-fn summary(group: &RowGroupMetaData, checksum: u64, file_bytes: u64) -> Option<GroupSummary> {
-    let is_within = |bytes: &Range<u64>, max: u64| !bytes.is_empty() && bytes.end <= file_bytes.min(bytes.start + max);
+pub(super) fn summary(group: &RowGroupMetaData, checksum: u64, file_bytes: u64) -> Option<GroupSummary> {
     let ids = leaf(group, TRACE_ID)?;
     // The bits follow a short header, and their number is a power of two.
     let filter_bytes = u64::try_from(ids.bloom_filter_length()?).ok().filter(|bytes| *bytes > BLOOM_BLOCK_BYTES)?;
     let filter_end = u64::try_from(ids.bloom_filter_offset()?).ok()? + filter_bytes;
     let bits = filter_end - (1 << filter_bytes.ilog2())..filter_end;
 
-    Some(GroupSummary {
+    let summary = GroupSummary {
         starts: bounds(leaf(group, TIMESTAMP)?)?,
         longest_ns: leaf(group, DURATION).and_then(bounds).map_or(0, |durations| *durations.end()),
         records: group.num_rows().try_into().ok()?,
-        bytes: needed_bytes(group).filter(|bytes| is_within(bytes, GROUP_BYTES_MAX))?,
+        bytes: needed_bytes(group)?,
         checksum,
-        traces: BloomFilter(Some(bits).filter(|bits| is_within(bits, BLOOM_BYTES_MAX))?),
-    })
+        traces: BloomFilter(bits),
+    };
+    summary.within(file_bytes)
+}
+
+impl GroupSummary {
+    /// Returns `None` unless its ranges have possible sizes, and lie in a file of this size.
+    pub(super) fn within(self, file_bytes: u64) -> Option<GroupSummary> {
+        let is_within = |bytes: &Range<u64>, min: u64, max: u64| {
+            bytes.end <= file_bytes && (min..=max).contains(&bytes.end.saturating_sub(bytes.start))
+        };
+        let is_possible =
+            is_within(&self.bytes, 1, GROUP_BYTES_MAX) && is_within(&self.traces.0, BLOOM_BLOCK_BYTES, BLOOM_BYTES_MAX);
+        is_possible.then_some(self)
+    }
 }
 
 /// The bytes of the Bloom filter of a row group's trace IDs. All bits of one ID are in one small block of it.
-#[derive(Clone, Debug)]
-pub(crate) struct BloomFilter(Range<u64>);
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct BloomFilter(pub(super) Range<u64>);
 
 impl BloomFilter {
     fn block_of(&self, id: &[u8; 16]) -> u64 {

@@ -17,6 +17,7 @@ mod records;
 mod rows;
 mod schema;
 mod split;
+mod summary_copy;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -26,4 +27,5 @@ pub use footer::Unreadable;
 pub(crate) use footer::{Footer, GroupSummary, TAIL_BYTES};
 pub use frames::Frames;
 pub(crate) use records::{Group, Record, RecordReader};
+pub(crate) use summary_copy::{USUAL_COPY_BYTES, copy_bytes, decode_copy};
 pub(crate) use writer::FileWriter;

@@ -68,6 +68,20 @@ fn assert_survives(signal: Signal, records: &[Vec<u8>]) {
     assert_eq!(read(signal, &write(signal, &[frame(kind, None, &request)])).unwrap(), [request]);
 }
 
+#[test]
+fn the_copy_of_the_summaries_equals_the_footer_or_is_ignored() {
+    let file = write(Signal::Logs, &[frame(FrameKind::OtlpLogs, None, &request(&[Vec::new()]))]);
+    let size = file.len() as u64;
+    let end = Footer::locate(size, &file[(size - TAIL_BYTES) as usize..]).unwrap().start as usize;
+    assert_eq!(super::decode_copy(size, &file[..end]), Some(footer(Signal::Logs, &file).unwrap().groups));
+
+    for at in end - super::copy_bytes(&file[..end]).unwrap() as usize..end {
+        let mut damaged = file[..end].to_vec();
+        damaged[at] ^= 1;
+        assert_eq!(super::decode_copy(size, &damaged), None, "{at}");
+    }
+}
+
 fn any_value() -> impl Strategy<Value = AnyValue> {
     let list = |n| Value::ArrayValue(ArrayValue { values: vec![AnyValue { value: Some(Value::IntValue(n)) }] });
     let value = prop_oneof![

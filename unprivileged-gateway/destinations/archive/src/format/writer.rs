@@ -6,6 +6,7 @@ use super::footer::{self, CHECKSUMS_KEY, VERSION, VERSION_KEY};
 use super::records::{Group, Record};
 use super::rows::{OrderedColumn, Rows};
 use super::schema::{self, Column, DURATION, Kind, TIMESTAMP, TRACE_ID};
+use super::summary_copy;
 use arrow_schema::SchemaRef;
 use bytes::Bytes;
 use model::signal::Signal;
@@ -104,6 +105,14 @@ impl FileWriter {
         self.flush()?;
         let File { mut writer, checksums, .. } =
             self.file.take().ok_or(ParquetError::General("it has no rows".into()))?;
+        let file_bytes = writer.bytes_written() as u64;
+        let groups = writer.flushed_row_groups().iter().zip(checksums.as_chunks().0);
+        let summaries: Option<Vec<_>> =
+            groups.map(|(group, checksum)| footer::summary(group, u64::from_be_bytes(*checksum), file_bytes)).collect();
+        if let Some(summaries) = summaries {
+            writer.write_all(&summary_copy::encode(&summaries))?;
+        }
+
         writer.append_key_value_metadata(KeyValue::new(VERSION_KEY.into(), VERSION.to_owned()));
         writer.append_key_value_metadata(KeyValue::new(CHECKSUMS_KEY.into(), model::hex::encode(checksums)));
         Ok(writer.into_inner()?.into())

@@ -1,5 +1,6 @@
 //! The kinds of destination, with one directory for each. CONTRIBUTING.md describes how to add one.
 
+mod kafka;
 pub(crate) mod loki;
 pub(crate) mod otlp;
 mod prometheus;
@@ -15,6 +16,7 @@ use net::http::SetupError;
 /// Returns the implementation of the destination `id`. Other gateways and archives have their own loops.
 pub(crate) fn of<'a>(id: &str, to: DestinationRef<'a>) -> Result<&'a dyn Destination, SetupError> {
     match to {
+        DestinationRef::Kafka(to) => Ok(to),
         DestinationRef::Loki(to) => Ok(to),
         DestinationRef::Otlp(to) => Ok(to),
         DestinationRef::Pyroscope(to) => Ok(to),

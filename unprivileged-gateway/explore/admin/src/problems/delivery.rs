@@ -180,7 +180,10 @@ fn of_quarantine(snapshot: &StatusSnapshot) -> Option<Finding> {
             let (quoted, advice) = crate::summary::split_advice(&newest.text);
             (to.info.label(), format!("it has rejected records{}{advice}: {quoted}", from(&newest.from)))
         }
-        None => ("the quarantine".to_owned(), "it has records that a backend has rejected".to_owned()),
+        None => (
+            "the quarantine".to_owned(),
+            "it has records that a backend has rejected, or unreadable messages".to_owned(),
+        ),
     };
 
     let remedy = "Fix the cause and run `gateway wal quarantine replay`, or purge the records.";

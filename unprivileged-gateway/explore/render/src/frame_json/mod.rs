@@ -225,7 +225,7 @@ fn quarantined_payload(header: &quarantine::Header, bytes: &Bytes, limit: usize)
     let signal = Signal::ALL.into_iter().find(|s| s.name() == header.signal);
     let Some(format) = ItemFormat::from_name(&header.format) else { return undecoded() };
     match format {
-        ItemFormat::Line => match std::str::from_utf8(bytes) {
+        ItemFormat::Line | ItemFormat::Message => match std::str::from_utf8(bytes) {
             Ok(text) => Payload::Text(text.to_owned()),
             Err(_) => undecoded(),
         },

@@ -82,7 +82,7 @@ pub fn zone(name: &str) -> Option<TimeZone> {
 
 /// Reads a field that holds a time in one of the usual forms.
 #[inline]
-pub(crate) fn in_field(text: &[u8]) -> Option<Written> {
+pub fn in_field(text: &[u8]) -> Option<Written> {
     // Most fields hold RFC 3339, for which there is a faster reader.
     if let Some(at) = crate::cri::time_ns(text) {
         return Some(Written::Unix(at));

@@ -12,6 +12,7 @@ mod repair;
 pub mod schema;
 mod shape;
 mod times;
+mod to_json;
 
 pub use merge::{merged_attribute, merged_log_record, merged_resource, merged_scope, merged_value};
 pub use repair::{Repair, repaired};
@@ -19,6 +20,7 @@ pub use shape::{FieldLimit, Shape, occurrences, put_field};
 pub use times::{
     AHEAD_NS_MAX, EARLIEST_NS, ORIGINAL_TIME, has_impossible_times, is_possible_time, unit_of_time, with_possible_times,
 };
+pub use to_json::resource_group_to_json;
 
 use crate::Malformed;
 use crate::any_value::plain_attribute;

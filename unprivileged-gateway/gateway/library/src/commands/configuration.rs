@@ -1,7 +1,7 @@
 //! The commands that only read the configuration: `gateway check` and `gateway config`.
 
 use crate::cli::{Exit, Format};
-use crate::commands::preflight::{CheckKind, PreflightResult, preflight};
+use crate::commands::preflight::{CheckKind, PreflightResult, preflight, unsupported};
 use crate::commands::text::printable;
 use config::check::{Reading, readings};
 use config::{Environment, Finding, Findings, Loaded, Request, SystemEnvironment};
@@ -27,8 +27,9 @@ pub fn check(
 
     let loaded = config::load(&request, &SystemEnvironment);
     let results = match &loaded {
-        Ok(loaded) if !offline => preflight(&loaded.config),
-        _ => Vec::new(),
+        Ok(loaded) if offline => unsupported(&loaded.config),
+        Ok(loaded) => preflight(&loaded.config),
+        Err(_) => Vec::new(),
     };
     let exit = if loaded.is_err() { Exit::Config } else { exit_for(&results) };
     let findings = match &loaded {

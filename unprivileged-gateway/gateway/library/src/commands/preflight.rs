@@ -7,8 +7,8 @@ use crate::commands::client::Client;
 use config::check::host_and_port;
 use config::secret::read_file;
 use config::server::{Auth, ServerTls};
-use config::{ClientTls, Config, DestinationRef, DestinationTls, SecretSource};
-use futures_util::future::join_all;
+use config::{ClientTls, Common, Config, CredentialSecret, DestinationRef, DestinationTls, KafkaSource, SecretSource};
+use futures_util::future::{join, join_all};
 use net::certificate::{Pem, TlsError};
 use peers::fleet::key::FleetKey;
 use peers::join::{Authority, Identity, Token};
@@ -44,12 +44,29 @@ pub struct PreflightResult {
 
 /// Runs all checks. Takes as long as the slowest backend, at most [`CONNECT_MAX`].
 pub fn preflight(config: &Config) -> Vec<PreflightResult> {
+    let unsupported = unsupported(config);
+    if !unsupported.is_empty() {
+        return unsupported;
+    }
+
     let mut results = vec![storage(&config.storage.path)];
     results.extend(credential_files(config));
     joining(config, &mut results);
     local_sources(config, &mut results);
     results.extend(backends(config));
     results
+}
+
+/// Returns the sources and destinations that this build cannot run. It needs no file and no network.
+pub fn unsupported(config: &Config) -> Vec<PreflightResult> {
+    if kafka::IS_BUILT_IN {
+        return Vec::new();
+    }
+    let destinations = config.send.all().filter(|(_, to)| to.kind().facts().needs_kafka);
+    let destinations = destinations.map(|(name, to)| format!("send.{}.{name}", to.kind()));
+    let paths = config.receive.kafka.keys().map(|name| KafkaSource::section(name)).chain(destinations);
+    let text = kafka::Error::NotBuiltIn.to_string();
+    paths.map(|path| PreflightResult { subject: CheckKind::File, path, ok: false, text: text.clone() }).collect()
 }
 
 fn storage(path: &Path) -> PreflightResult {
@@ -73,11 +90,16 @@ fn storage(path: &Path) -> PreflightResult {
     }
 }
 
-/// Checks the certificates, keys and credentials of the listeners and the destinations. It changes nothing.
+/// Checks the certificates, keys and credentials of the sources and the destinations. It changes nothing.
 pub fn credential_files(config: &Config) -> Vec<PreflightResult> {
     let mut results = Vec::new();
     own_files(config, &mut results);
-    destination_files(config, &mut results);
+    for (name, source) in &config.receive.kafka {
+        connection_files(&KafkaSource::section(name), &source.common(), &source.secrets(), &mut results);
+    }
+    for (name, to) in config.send.all() {
+        connection_files(&format!("send.{}.{name}", to.kind()), to.common(), &to.secrets(), &mut results);
+    }
     results
 }
 
@@ -97,28 +119,24 @@ fn own_files(config: &Config, results: &mut Vec<PreflightResult>) {
     }
 }
 
-fn destination_files(config: &Config, results: &mut Vec<PreflightResult>) {
-    for (name, to) in config.send.all() {
-        let path = format!("send.{}.{name}", to.kind());
-        let common = to.common();
-        if let Some(DestinationTls::On(tls)) = &common.tls {
-            client_files(&format!("{path}.tls"), tls, results);
+fn connection_files(path: &str, common: &Common, secrets: &[CredentialSecret], results: &mut Vec<PreflightResult>) {
+    if let Some(DestinationTls::On(tls)) = &common.tls {
+        client_files(&format!("{path}.tls"), tls, results);
+    }
+    if let Some((key, tls)) = common.credential.token_server_tls() {
+        client_files(&format!("{path}.{key}"), tls, results);
+    }
+    for secret in secrets {
+        if let SecretSource::File(file) = &secret.source {
+            credential(&format!("{path}.{}", secret.key), file, results);
         }
-        if let Some((key, tls)) = common.credential.token_server_tls() {
-            client_files(&format!("{path}.{key}"), tls, results);
-        }
-        for secret in to.secrets() {
-            if let SecretSource::File(file) = &secret.source {
-                credential(&format!("{path}.{}", secret.key), file, results);
-            }
-        }
-        if let Some(file) = &common.route.proxy_password_file {
-            secret(&format!("{path}.proxy_password_file"), file, results);
-        }
-        for (name, value) in &common.headers {
-            if let SecretSource::File(file) = value {
-                credential(&format!("{path}.headers.{name}.file"), file, results);
-            }
+    }
+    if let Some(file) = &common.route.proxy_password_file {
+        secret(&format!("{path}.proxy_password_file"), file, results);
+    }
+    for (name, value) in &common.headers {
+        if let SecretSource::File(file) = value {
+            credential(&format!("{path}.headers.{name}.file"), file, results);
         }
     }
 }
@@ -309,15 +327,17 @@ fn backends(config: &Config) -> Vec<PreflightResult> {
                 deliver::check::try_destination(&id, to).await.map_err(|e| e.to_string())
             }
         };
-        let url = config::mask_url(&to.url());
-        let timed_out =
-            |_| Err(format!("{url} did not respond within {CONNECT_MAX:?}; check the address and the network"));
-        let found = tokio::time::timeout(CONNECT_MAX, trying).await.unwrap_or_else(timed_out);
-        result(format!("send.{}.{name}", to.kind()), found)
+        result(format!("send.{}.{name}", to.kind()), in_time(&config::mask_url(&to.url()), trying).await)
+    };
+    let try_source = async |(name, source): (&String, &KafkaSource)| {
+        let trying = async { receive::kafka::check(source).await.map_err(|e| e.to_string()) };
+        result(KafkaSource::section(name), in_time(&source.access().address(), trying).await)
     };
     let try_all = || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        std::io::Result::Ok(runtime.block_on(join_all(config.send.all().map(try_one))))
+        let all = join(join_all(config.send.all().map(try_one)), join_all(config.receive.kafka.iter().map(try_source)));
+        let (destinations, sources) = runtime.block_on(all);
+        std::io::Result::Ok([destinations, sources].concat())
     };
     // The caller may be inside a Tokio runtime, and runtimes cannot be nested.
     let results = std::thread::scope(|scope| scope.spawn(try_all).join());
@@ -326,6 +346,12 @@ fn backends(config: &Config) -> Vec<PreflightResult> {
         .unwrap_or_else(|e| vec![result("send".to_owned(), Err(format!("failed to start the async runtime: {e}")))]);
     results.sort_by(|a, b| a.path.cmp(&b.path));
     results
+}
+
+async fn in_time(address: &str, trying: impl Future<Output = Result<String, String>>) -> Result<String, String> {
+    let timed_out =
+        |_| Err(format!("{address} did not respond within {CONNECT_MAX:?}; check the address and the network"));
+    tokio::time::timeout(CONNECT_MAX, trying).await.unwrap_or_else(timed_out)
 }
 
 /// QUIC requires a client certificate, so only the name is resolved.

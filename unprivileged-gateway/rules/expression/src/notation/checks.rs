@@ -195,6 +195,7 @@ fn why_never_within(name: &Name, bounds: &[(Comparison, Quantity)]) -> Option<(&
 fn has_signal(source: &str, signal: Signal) -> bool {
     match source {
         "otlp" => true,
+        _ if source.starts_with("kafka/") => signal != Signal::Profiles,
         "remote_write" | "scrape" | "span_metrics" | "process" => signal == Signal::Metrics,
         "probe" | "pull" => signal == Signal::Profiles,
         _ => signal == Signal::Logs,

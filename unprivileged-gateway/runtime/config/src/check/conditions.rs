@@ -29,6 +29,7 @@ const FIXED_SOURCES: [&str; 12] = [
 pub(super) fn sources(config: &Config) -> Vec<String> {
     let mut names: Vec<String> = FIXED_SOURCES.map(str::to_owned).into();
     names.extend(config.receive.syslog.keys().map(|name| format!("syslog/{name}")));
+    names.extend(config.receive.kafka.keys().map(|name| crate::KafkaSource::source_name(name)));
     if let Some(logs) = &config.logs {
         names.extend(logs.files.keys().map(|name| source_name(name).into_owned()));
         names.extend(logs.journal_sources().map(|source| source.stored_name()).filter(|name| name.contains('/')));

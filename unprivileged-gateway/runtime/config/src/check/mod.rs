@@ -10,6 +10,7 @@ mod conditions;
 mod derived_stages;
 mod edge;
 mod hidden_routes;
+mod kafka_source;
 mod kubernetes;
 mod label_stages;
 mod local_sources;
@@ -84,6 +85,7 @@ pub(super) fn check(mut config: Config, tree: &Node, tainted: &BTreeSet<String>,
     receive(&config, &mut checker);
     loki_receiver::check(&config, &mut checker);
     syslog::check(&config, &mut checker);
+    kafka_source::check(&config, &mut checker);
     edge::receive(&config, &mut checker);
     ports(&config, &mut checker);
     view(&config, &mut checker);
@@ -333,8 +335,16 @@ fn view(config: &Config, checker: &mut Checker<'_>) {
 }
 
 /// Keys that name a file with a secret.
-const SECRET_FILES: [&str; 7] =
-    ["bearer_file", "join_token_file", "tenant_tokens", "password_file", "client_secret_file", "key_file", "file"];
+const SECRET_FILES: [&str; 8] = [
+    "bearer_file",
+    "connection_string_file",
+    "join_token_file",
+    "tenant_tokens",
+    "password_file",
+    "client_secret_file",
+    "key_file",
+    "file",
+];
 
 /// Nix copies a file that a configuration refers to into its store, where every user of the machine can read it.
 fn secrets_in_nix_store(node: &Node, path: &str, checker: &mut Checker<'_>) {
@@ -368,7 +378,7 @@ fn has_input_and_output(config: &Config, checker: &mut Checker<'_>) {
     let has_invalid_source = ["receive", "logs", "scrape", "profiles"].iter().any(|path| checker.is_tainted(path));
     let keeps = sends || config.local_view.is_some();
     let listens = config.listeners().iter().any(|listener| listener.key.starts_with("receive."));
-    let receives = listens || !config.receivers().is_empty();
+    let receives = listens || !config.receivers().is_empty() || !config.receive.kafka.is_empty();
     if !receives && !collects && !has_invalid_source {
         let message = "no data source is configured".to_owned();
         checker.warning(

@@ -111,7 +111,7 @@ fn renames(checker: &mut Checker<'_>, send: &Destinations) {
     }
 }
 
-fn common(checker: &mut Checker<'_>, path: &str, common: &Common) {
+pub(super) fn common(checker: &mut Checker<'_>, path: &str, common: &Common) {
     checker.within(&join(path, "timeout"), common.timeout, TIMEOUT_MIN, TIMEOUT_MAX);
     credential(checker, path, &common.credential);
     check_route(checker, path, &common.route, ProxyChoice::Environment);

@@ -28,6 +28,14 @@ pub(super) fn check_signals(checker: &mut Checker<'_>, path: &str, signals: &[Si
     }
 }
 
+pub(super) fn check_series(checker: &mut Checker<'_>, path: &str, series: bool, signals: &[Signal]) {
+    if series && !signals.contains(&Signal::Metrics) {
+        let at = join(path, "series");
+        let message = format!("`{at}` has no effect, because the destination does not send metrics");
+        checker.error(&at, message, "add `metrics` to its `signals`");
+    }
+}
+
 /// The scheme determines whether TLS is used, so a `tls` key that contradicts it is an error.
 pub(super) fn tls_agrees(checker: &mut Checker<'_>, path: &str, key: &str, https: bool, common: &Common) {
     let message = match (https, &common.tls) {

@@ -254,6 +254,8 @@ impl KindSettings for EdgeDestination {
             takes_ingest: true,
             takes_series: true,
             takes_loki_entries: false,
+            translates_series: false,
+            needs_kafka: false,
             why_no_replay,
         }
     }

@@ -6,6 +6,7 @@
 pub mod archive;
 mod checks;
 pub mod edge;
+pub mod kafka;
 pub mod loki;
 pub mod otlp;
 pub mod prometheus;
@@ -42,6 +43,8 @@ table::destination_kinds! {
     edge: Edge(edge::EdgeDestination),
     /// Archives of log lines and spans in Azure Blob Storage, S3 or a directory, by name (docs/guides/archive.md).
     archive: Archive(archive::Archive),
+    /// Kafka clusters and namespaces of Azure Event Hubs, by name (docs/guides/kafka.md).
+    kafka: Kafka(kafka::KafkaDestination),
 }
 
 impl DestinationKind {

@@ -1,6 +1,6 @@
 //! Settings of `send.otlp`.
 
-use super::checks::{check_signals, tls_agrees};
+use super::checks::{check_series, check_signals, tls_agrees};
 use super::settings::{Facts, KindFacts, KindSettings};
 use crate::checker::Checker;
 use crate::checker::connection::url;
@@ -92,7 +92,7 @@ pub enum Compression {
 
 impl KindSettings for OtlpDestination {
     fn kind_facts() -> KindFacts {
-        KindFacts::default()
+        KindFacts { translates_series: true, ..KindFacts::default() }
     }
 
     fn facts(&self) -> Facts<'_> {
@@ -131,11 +131,7 @@ impl KindSettings for OtlpDestination {
         }
         checker.at_least(&join(path, "limits.request"), self.limits.request, 1 << 10);
         check_signals(checker, path, &self.signals, "logs, traces and metrics");
-        if self.series && !self.signals.contains(&Signal::Metrics) {
-            let at = join(path, "series");
-            let message = format!("`{at}` has no effect, because the destination does not send metrics");
-            checker.error(&at, message, "add `metrics` to its `signals`");
-        }
+        check_series(checker, path, self.series, &self.signals);
     }
 }
 

@@ -38,8 +38,12 @@ pub struct KindFacts {
     pub takes_ingest: bool,
     /// Whether it takes scraped series without being told to.
     pub takes_series: bool,
+    /// Whether it has the key `series`, with which it takes them as OTLP metrics.
+    pub translates_series: bool,
     /// Whether its logs are encoded as Loki entries.
     pub takes_loki_entries: bool,
+    /// Whether it needs a build with the feature `kafka`.
+    pub needs_kafka: bool,
     /// Why it cannot get delivered records again, if it cannot.
     pub why_no_replay: Option<&'static str>,
 }

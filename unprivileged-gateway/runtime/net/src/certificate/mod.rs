@@ -18,6 +18,7 @@ pub(crate) use revoked::Revoked;
 pub use rustls_adapter::PinnedKey;
 pub(crate) use rustls_adapter::{ClientVerifier, ServerVerifier};
 pub(crate) use signature::{KEY_MISMATCH, certified_key};
+pub use trust::system_roots_as_pem;
 pub(crate) use trust::{Trust, system_roots};
 
 use openssl::asn1::{Asn1Time, Asn1TimeRef};

@@ -42,6 +42,13 @@ pub(crate) fn system_roots() -> Vec<CertificateDer<'static>> {
     rustls_native_certs::load_native_certs().certs
 }
 
+/// Returns those CAs for another TLS client, or `None` if there are none.
+pub fn system_roots_as_pem() -> Option<String> {
+    let to_pem = |der: &CertificateDer<'_>| openssl::x509::X509::from_der(der).ok()?.to_pem().ok();
+    let pem = Vec::from_iter(system_roots().iter().filter_map(to_pem).flatten());
+    String::from_utf8(pem).ok().filter(|pem| !pem.is_empty())
+}
+
 /// A list of CAs is empty, or none of them can be parsed.
 #[derive(Debug, thiserror::Error)]
 #[error("it contains no valid X.509 certificate")]

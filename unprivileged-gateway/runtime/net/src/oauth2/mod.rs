@@ -134,6 +134,12 @@ impl TokenSource {
         Err(why)
     }
 
+    /// Fetches a token for a client that renews it by itself. Returns it with its lifetime, if the server names one.
+    pub(crate) async fn new_token(&self) -> Result<(Secret, Option<Duration>), TokenError> {
+        let token = self.fetch().await?;
+        Ok((token.value, token.usable_until.map(|until| until.saturating_duration_since(Instant::now()))))
+    }
+
     /// Discards a token that a server has rejected, so that the next caller gets a new one.
     pub async fn invalidate(&self, token: &Secret) {
         self.cache.lock().await.token.take_if(|cached| cached.value == *token);

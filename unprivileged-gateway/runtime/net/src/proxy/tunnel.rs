@@ -69,8 +69,10 @@ impl Proxy {
 
         let server =
             Uri::builder().scheme("http").authority(server).path_and_query("/").build().map_err(Error::other)?;
+        let advice = "check that this is a SOCKS5 proxy, its user and password, and that it may reach this host";
         // Without the box, the compiler cannot prove that the future is `Send`.
-        socks.oneshot(server).boxed().await.map(TokioIo::into_inner).map_err(Error::other)
+        let tunnel = socks.oneshot(server).boxed().await;
+        tunnel.map(TokioIo::into_inner).map_err(|error| Error::other(format!("{error}; {advice}")))
     }
 }
 

@@ -19,6 +19,8 @@ pub enum Unit {
     BytesUnread,
     BytesLost,
     RequestsRefused,
+    MessagesWaiting,
+    MessagesAffected,
 }
 
 impl Unit {
@@ -30,6 +32,8 @@ impl Unit {
             Unit::BytesUnread => "bytes unread",
             Unit::BytesLost => "bytes lost",
             Unit::RequestsRefused => "requests refused",
+            Unit::MessagesWaiting => "messages waiting",
+            Unit::MessagesAffected => "messages affected",
         }
     }
 }

@@ -58,6 +58,7 @@ kinds! {
     RecordsDropped = "records_dropped", "Records dropped", AT_RISK, Own("DataDropped");
     RecordsUnaccounted = "records_unaccounted", "Records unaccounted", AT_RISK, Own("RecordsUnaccounted");
     ProbeDataLost = "probe_data_lost", "Data of the probe lost", AT_RISK, Own("ProbeGaps");
+    OffsetsExpired = "offsets_expired", "Messages of Kafka lost", AT_RISK, General;
     ComponentFailed = "component_failed", "Component failed", WAITING, Own("UnhealthyComponents");
     ReloadRejected = "reload_rejected", "New configuration rejected", WAITING, Own("ReloadFailed");
     RestartNeeded = "restart_needed", "Restart needed", WAITING, General;
@@ -90,6 +91,9 @@ kinds! {
     ContainerUnread = "container_unread", "Container not read", WAITING, General;
     FilesBehind = "files_behind", "Files behind", WAITING, Own("LogTailBehind");
     JournalUnreadable = "journal_unreadable", "Journal not read", WAITING, General;
+    TopicUnreadable = "topic_unreadable", "Topic not read", WAITING, General;
+    TopicBehind = "topic_behind", "Topic behind", WAITING, General;
+    MessagesInvalid = "messages_invalid", "Messages invalid", WAITING, General;
     KubernetesFailing = "kubernetes_failing", "Kubernetes API failing", WAITING, General;
     PodsUnknown = "pods_unknown", "Pods unknown", WAITING, Own("PodsUnknown");
     JobUnusable = "job_unusable", "Job not scraped", WAITING, General;

@@ -13,7 +13,7 @@ mod ingest;
 pub(crate) mod json;
 mod original;
 mod push;
-mod request;
+pub(crate) mod request;
 mod via;
 
 #[cfg(test)]

@@ -107,14 +107,8 @@ impl<I: FrameSink> ReceiverContext<I> {
         let Some((frame_kind, request_kind, target)) = kinds_of(signal) else {
             return self.offer_profiles(source, sender, &tenant, &bytes, memory).await;
         };
-        if frame_kind.has_too_many_records(&bytes) {
-            return Err(RequestError::TooLarge(TOO_MANY_RECORDS.to_owned()));
-        }
         let Validated { items, bytes, repair } =
-            validate(request_kind, bytes, repair, self.max_request, &mut memory).await?;
-        if expands_too_much(request_kind, &bytes) {
-            return Err(RequestError::TooLarge(EXPANDS_TOO_MUCH.to_owned()));
-        }
+            validate(frame_kind, request_kind, bytes, repair, self.max_request, &mut memory).await?;
         let mut accepted = Accepted::default();
         if let Some(repair) = repair {
             // The compressed form lacks the repairs, so it cannot be forwarded.
@@ -254,7 +248,7 @@ impl<I: FrameSink> ReceiverContext<I> {
 
 /// Returns how the requests of a signal are stored, validated and attributed. Returns `None` for profiles, which are
 /// converted to pprof instead.
-fn kinds_of(signal: Signal) -> Option<(FrameKind, RequestKind, MetadataTarget)> {
+pub(crate) fn kinds_of(signal: Signal) -> Option<(FrameKind, RequestKind, MetadataTarget)> {
     match signal {
         Signal::Logs => Some((FrameKind::OtlpLogs, RequestKind::Logs, MetadataTarget::OtlpLogs)),
         Signal::Traces => Some((FrameKind::OtlpTraces, RequestKind::Traces, MetadataTarget::OtlpTraces)),
@@ -283,21 +277,26 @@ fn profile_frame(profile: LabelledProfile, source: Source, sender: Sender, tenan
 /// The encoded size of the attribute that keeps a record's impossible time, and of its new time.
 const ORIGINAL_TIME_BYTES: u64 = 64;
 
-struct Validated {
-    items: u32,
-    bytes: Bytes,
+pub(crate) struct Validated {
+    pub(crate) items: u32,
+    pub(crate) bytes: Bytes,
     /// This is `None` if the request has needed no repair.
-    repair: Option<Repair>,
+    pub(crate) repair: Option<Repair>,
 }
 
 /// Validates an export request and counts its records. Defects for which a backend would reject it are repaired.
-async fn validate(
+pub(crate) async fn validate(
+    frame_kind: FrameKind,
     kind: RequestKind,
     mut bytes: Bytes,
     mut repair: Option<Repair>,
     max: usize,
     memory: &mut RequestMemory,
 ) -> Result<Validated, RequestError> {
+    if frame_kind.has_too_many_records(&bytes) {
+        return Err(RequestError::TooLarge(TOO_MANY_RECORDS.to_owned()));
+    }
+
     let mut checked = check(kind, &bytes);
     // `odd_ids` means that a trace or span ID is missing or has a wrong length.
     let is_valid = checked.as_ref().is_ok_and(|counts| !counts.odd_ids);
@@ -330,6 +329,7 @@ async fn validate(
         Some(repair) if items == 0 && repair.malformed > 0 => {
             Err(RequestError::Malformed(format!("invalid OTLP request: {}", repair.first_error)))
         }
+        _ if expands_too_much(kind, &bytes) => Err(RequestError::TooLarge(EXPANDS_TOO_MUCH.to_owned())),
         repair => Ok(Validated { items, bytes, repair }),
     }
 }

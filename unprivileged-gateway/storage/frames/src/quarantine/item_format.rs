@@ -8,6 +8,8 @@ pub enum ItemFormat {
     Line,
     /// A push request for Loki, compressed with snappy.
     Loki,
+    /// A message of Kafka that could not be decoded. It is empty if a stage hides anything of its signal.
+    Message,
     /// An OTLP request.
     Otlp,
     /// One profile, whose labels are in the header.
@@ -26,6 +28,7 @@ impl ItemFormat {
             ItemFormat::Frame => "frame",
             ItemFormat::Line => "line",
             ItemFormat::Loki => "loki",
+            ItemFormat::Message => "message",
             ItemFormat::Otlp => "otlp",
             ItemFormat::Pprof => "pprof",
             ItemFormat::Pyroscope => "pyroscope",
@@ -36,7 +39,9 @@ impl ItemFormat {
 
     /// Returns `None` for an unknown name, which another version may have stored.
     pub fn from_name(name: &str) -> Option<ItemFormat> {
-        use ItemFormat::{Frame, Line, Loki, Otlp, Pprof, Pyroscope, RemoteWrite, Series};
-        [Frame, Line, Loki, Otlp, Pprof, Pyroscope, RemoteWrite, Series].into_iter().find(|it| it.name() == name)
+        use ItemFormat::{Frame, Line, Loki, Message, Otlp, Pprof, Pyroscope, RemoteWrite, Series};
+        [Frame, Line, Loki, Message, Otlp, Pprof, Pyroscope, RemoteWrite, Series]
+            .into_iter()
+            .find(|it| it.name() == name)
     }
 }

@@ -87,6 +87,8 @@ fn request(
         (Some(ItemFormat::Otlp), Signal::Traces) => as_frame(FrameKind::OtlpTraces, bytes),
         (Some(ItemFormat::Otlp), _) => as_frame(FrameKind::OtlpMetrics, bytes),
         (Some(ItemFormat::Line), _) => as_frame(FrameKind::LogChunk, bytes),
+        // No stage can read it, so all of it is hidden.
+        (Some(ItemFormat::Message), _) => Ok(Bytes::new()),
         (Some(ItemFormat::Series), _) => as_frame(FrameKind::Series, bytes),
         (Some(ItemFormat::RemoteWrite), _) => {
             let series = Bytes::from(snap::raw::Decoder::new().decompress_vec(bytes).map_err(|_| unreadable(header))?);

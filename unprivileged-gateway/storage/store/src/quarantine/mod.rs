@@ -1,4 +1,4 @@
-//! The quarantine: a fifth WAL with the records that backends rejected permanently.
+//! The quarantine: a fifth WAL with the records that backends rejected permanently, and unreadable messages of Kafka.
 //!
 //! Invariant: an item is synced here before the cursor passes it, and it leaves only by a replay, a purge, or a counted
 //! drop when its space is needed. The quarantine is guaranteed 1/50 of `storage.max`. When it is full it refuses new
@@ -292,10 +292,14 @@ impl QuarantineLog {
     fn append_item(&self, item: &QuarantineItem) -> Result<u64, Refusal> {
         let signal = Signal::ALL.into_iter().find(|signal| signal.name() == item.header.signal);
         let hidden = signal.map(|signal| self.0.hidden.lock().of(signal).to_vec());
+        // No stage has seen such a message, so it could have what they keep from the disk.
+        let may_have_secret =
+            item.header.format == ItemFormat::Message.name() && hidden.as_ref().is_some_and(|marks| !marks.is_empty());
+        let payload = if may_have_secret { &[] } else { &item.payload[..] };
         let header = Header { node: self.0.node.clone(), hidden, covers_edges: true, ..item.header.clone() };
         let items = u32::try_from(item.items).unwrap_or(u32::MAX);
         let head = head(&header).map_err(encoding_failed)?;
-        self.append(frame(&[&head, &item.payload], items, item.header.at))
+        self.append(frame(&[&head, payload], items, item.header.at))
     }
 
     /// Wakes the commit thread, so that it syncs at once.

@@ -29,7 +29,9 @@ impl Router {
                 .ok()?,
             // The caller decompresses it to `Series` first.
             ItemFormat::RemoteWrite => return None,
-            ItemFormat::Frame | ItemFormat::Line | ItemFormat::Pprof | ItemFormat::Pyroscope => return None,
+            ItemFormat::Frame | ItemFormat::Line | ItemFormat::Message | ItemFormat::Pprof | ItemFormat::Pyroscope => {
+                return None;
+            }
         };
         Some(match routed {
             Routed::Whole(target) => [(target, request.to_vec())].into(),

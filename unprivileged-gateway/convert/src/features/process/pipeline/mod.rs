@@ -155,8 +155,9 @@ impl Pipeline {
     }
 
     pub(crate) fn new(conversion: &Conversion, stem: String, sources: Sources, is_own: bool) -> Pipeline {
-        let has_parse =
-            ![SourceKind::Events, SourceKind::Push, SourceKind::Syslog].into_iter().any(|kind| sources.has(kind));
+        let has_parse = ![SourceKind::Events, SourceKind::Push, SourceKind::Syslog, SourceKind::Kafka]
+            .into_iter()
+            .any(|kind| sources.has(kind));
         let is_own = is_own && has_parse && !sources.ids().is_empty();
         let labels = sources.labels(conversion);
         let old = OldStage::default();

@@ -36,14 +36,7 @@ impl Destination for OtlpDestination {
     }
 
     fn encoders(&self, context: EncoderContext<'_>) -> Result<Encoders, SetupError> {
-        let compression = self.compression;
-        if !translates_series(self, context.signal) {
-            return Ok(Encoders::Shared(Box::new(OtlpEncoder { series: None, compression })));
-        }
-
-        let open: OpenEncoder =
-            Box::new(move |place, _| Box::new(OtlpEncoder { series: Some(SeriesAsOtlp::open(place)), compression }));
-        Ok(Encoders::PerTenant { directory: "starts", changed_by: FrameKind::Series, open })
+        Ok(encoders(self.series, self.compression, context.signal))
     }
 
     fn connect(&self, context: ConnectContext<'_>) -> Result<Arc<dyn Connection>, SetupError> {
@@ -59,14 +52,26 @@ impl Destination for OtlpDestination {
     }
 
     fn replay(&self, context: EncoderContext<'_>) -> Result<Replay, SetupError> {
-        let series = if translates_series(self, context.signal) { Some(SeriesAsOtlp::default()) } else { None };
-        let encoder = Box::new(OtlpEncoder { series, compression: self.compression });
+        let encoder = replay_encoder(self.series, self.compression, context.signal);
         Ok(Replay { encoder, connection: self.connect(context.for_connection())? })
     }
 }
 
-fn translates_series(to: &OtlpDestination, signal: Signal) -> bool {
-    to.series && signal == Signal::Metrics
+/// Returns the encoders of a destination that takes OTLP requests. `series` is its key of that name.
+pub(super) fn encoders(series: bool, compression: Compression, signal: Signal) -> Encoders {
+    if !series || signal != Signal::Metrics {
+        return Encoders::Shared(Box::new(OtlpEncoder { series: None, compression }));
+    }
+
+    let open: OpenEncoder =
+        Box::new(move |place, _| Box::new(OtlpEncoder { series: Some(SeriesAsOtlp::open(place)), compression }));
+    Encoders::PerTenant { directory: "starts", changed_by: FrameKind::Series, open }
+}
+
+/// Like [`encoders`], for a replay, which keeps no state on disk.
+pub(super) fn replay_encoder(series: bool, compression: Compression, signal: Signal) -> Box<dyn Encoder> {
+    let series = if series && signal == Signal::Metrics { Some(SeriesAsOtlp::default()) } else { None };
+    Box::new(OtlpEncoder { series, compression })
 }
 
 pub(crate) struct OtlpEncoder {

@@ -31,7 +31,7 @@ use std::fmt;
 const RESCANS: usize = 2;
 const RESCAN_BYTES_MIN: usize = 4 << 20;
 /// The maximum ratio of protobuf size to JSON size. The worst case is `0,` in an array of fixed 64-bit numbers.
-pub(super) const GROWTH_MAX: u64 = 4;
+pub(crate) const GROWTH_MAX: u64 = 4;
 
 // The wire types of protobuf.
 const WIRE_VARINT: u64 = 0;
@@ -44,7 +44,7 @@ const RECORDS: [&str; 3] = ["logRecords", "spans", "dataPoints"];
 
 /// Converts `text` to at most `max` bytes of protobuf. Invalid input is parsed again in a slower mode, which replaces
 /// invalid characters, and skips invalid values and records.
-pub(super) fn convert(signal: Signal, text: &[u8], max: usize) -> Result<(Vec<u8>, Option<Repair>), RequestError> {
+pub(crate) fn convert(signal: Signal, text: &[u8], max: usize) -> Result<(Vec<u8>, Option<Repair>), RequestError> {
     let strict = read(signal, text, max, None);
     if !matches!(strict, Err(RequestError::Malformed(_))) {
         return strict;
