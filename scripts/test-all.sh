@@ -155,6 +155,7 @@ run_check_of_programs() {
     browser) need_python_sdk; web_ui ;;
     machine) skip_if_unavailable "whole machine" machine ;;
     real) scripts/real.sh --short ;;
+    archive) need_python "$TESTS/archive/clickhouse-requirements.txt" && scripts/test-slow.sh archive ;;
     brokers) provide BULKHEAD_OTELCOL_KAFKA otelcol otelcol-kafka; scripts/test-slow.sh brokers ;;
     edges) scripts/edges.sh ;;
     weeks) BULKHEAD_DAYS=28 BULKHEAD_BACKLOG_MINUTES=60 scripts/test-slow.sh endurance ;;

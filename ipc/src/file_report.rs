@@ -14,6 +14,9 @@ pub struct FileReport {
     /// Some of the open files, those with the most unread bytes first.
     pub files: Vec<OpenFile>,
     pub skipped: Vec<SkippedPaths>,
+    /// The losses of the last day.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub lost: Vec<LostText>,
     /// It is `None` if there are too many containers to list.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schemars(skip))]
@@ -64,6 +67,33 @@ impl SkippedPaths {
     pub const MISSING_DIRECTORY: &str = "missing_directory";
     /// The reason if a pattern matches none of the names in its directory.
     pub const NO_MATCH: &str = "no_match";
+}
+
+/// The files that the probe has stopped following for one cause, although they may have had unread text.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct LostText {
+    pub cause: LossCause,
+    pub files: u64,
+    /// The paths of the latest files, newest first.
+    pub paths: Vec<String>,
+    /// The part of the text whose size is known.
+    pub bytes: u64,
+    /// When the first file was last seen, and when the last loss was noticed, in Unix seconds.
+    pub from_s: u64,
+    pub until_s: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub enum LossCause {
+    Truncated,
+    GivenUp,
+    Unreadable,
+    // A cause of a later version is read as this one.
+    #[serde(other)]
+    Vanished,
 }
 
 /// The directories below the pod roots, each as its [`directory_key`].

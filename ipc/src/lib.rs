@@ -17,7 +17,7 @@ mod sys;
 mod text;
 
 pub use ack::{ACK_BYTES, Ack, AckValidator, InvalidAck, KEEP_NOTHING, KEPT_BYTES_MAX};
-pub use file_report::{FileReport, FileSet, OpenFile, PodContainers, SkippedPaths, directory_key};
+pub use file_report::{FileReport, FileSet, LossCause, LostText, OpenFile, PodContainers, SkippedPaths, directory_key};
 pub use frame::{
     CONTROL_BYTES_MAX, CONTROL_DEPTH_MAX, Decoder, Frame, HEADER_BYTES, LOG_BULK_BYTES_MAX, Malformed,
     STACKS_BULK_BYTES_MAX, TooLarge, encode_head, write_frame,

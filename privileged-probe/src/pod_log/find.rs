@@ -105,7 +105,7 @@ impl Walk<'_> {
                 self.note_excluded(dir, name, listing);
             } else if !wanted.file && (!wanted.directory || entry == EntryType::Other) {
                 has_unmatched = true;
-                has_rotated = has_rotated || is_rotated(name, listing);
+                has_rotated = has_rotated || listing.before_rotation(name).is_some();
             }
             if wanted.directory && entry != EntryType::Other {
                 if self.scanned.watched.len() + self.pending.len() + self.scanned.refused.len() < FOUND_MAX {
@@ -164,13 +164,6 @@ impl Walk<'_> {
     fn refuse(&mut self, dir: &[u8], why: Refusal) {
         self.scanned.refused.push(((self.index, dir.to_vec()), why));
     }
-}
-
-/// Whether the name is a wanted one with a suffix such as `.1.gz` or `-20270104`.
-fn is_rotated(name: &[u8], listing: &Listing<'_>) -> bool {
-    let begins_suffix =
-        |at: &usize| matches!(name[*at], b'.' | b'-') && name.get(at + 1).is_some_and(u8::is_ascii_digit);
-    (1..name.len()).filter(begins_suffix).any(|at| listing.wants(&name[..at]).file)
 }
 
 /// Adds a file to the scan if it still exists. A symlink below a pod root is followed.

@@ -104,6 +104,18 @@ impl<'a> Listing<'a> {
         Wanted { file, directory, is_excluded: file != matched.file || directory != matched.directory }
     }
 
+    /// Returns the wanted name of which this one is made with a suffix such as `.1.gz` or `-20270104`.
+    pub(super) fn before_rotation<'n>(&self, name: &'n [u8]) -> Option<&'n [u8]> {
+        let begins_suffix =
+            |at: &usize| matches!(name[*at], b'.' | b'-') && name.get(at + 1).is_some_and(u8::is_ascii_digit);
+        (1..name.len()).filter(begins_suffix).map(|at| &name[..at]).find(|original| self.wants(original).file)
+    }
+
+    /// Whether an exclusion covers a file, regardless of the patterns.
+    pub(super) fn excludes(&self, name: &[u8]) -> bool {
+        self.excludes_file(self.place.absolute(&join(self.dir, name)).as_os_str().as_bytes())
+    }
+
     /// Compares a name with the layout of the container runtime, or with the root's patterns. It ignores exclusions.
     fn match_name(&self, name: &[u8]) -> Wanted {
         let mut wanted = Wanted::default();

@@ -3,7 +3,8 @@
 //! Files are found by periodic scans ([`find`]) and inotify ([`watch`]), and are opened only beneath their root
 //! ([`safe_open`]). They are identified by their content ([`identity`]) and read round-robin ([`open_files`]); `.gz`
 //! files are decompressed in a sandbox ([`compressed`]). A position advances once the gateway has synced the bytes
-//! ([`positions`]). Calls on network file systems have a timeout ([`shares`]).
+//! ([`positions`]), and a file that vanishes before that is reported ([`followed`]). Calls on network file systems have
+//! a timeout ([`shares`]).
 //!
 //! The probe only splits bytes at their last line end, and skips what is not text ([`content`]). The gateway
 //! handles records, encodings and labels (ADR 0003).
@@ -17,6 +18,7 @@ mod containers;
 mod content;
 mod docker_names;
 mod find;
+mod followed;
 mod found;
 mod glob;
 mod identity;
@@ -63,6 +65,8 @@ use watch::{Changes, Watch};
 const SCAN_INTERVAL_MS: u64 = 5_000;
 /// The minimum interval between scans that are triggered by created, renamed or deleted files.
 const SCAN_MIN_INTERVAL_MS: u64 = 100;
+/// The minimum interval at which a scan is followed by a search for files that have vanished.
+const VANISHED_INTERVAL_MS: u64 = 1_000;
 /// Scans and saves of positions each take about 1/N of the time at most, regardless of the number of files.
 const UPKEEP_ONE_IN: u64 = 10;
 /// The interval between rounds while a file waits for a timeout or a scan.
@@ -116,7 +120,10 @@ impl LogTailer {
         }
         positions.track_tails(&sent_tails::boot_id());
 
-        let files = OpenFiles::new(roots, positions, sandbox, files_max());
+        let mut files = OpenFiles::new(roots, positions, sandbox, files_max());
+        // In Kubernetes, the host name of a pod is its name.
+        files.own_pod =
+            nix::sys::utsname::uname().map(|it| it.nodename().as_encoded_bytes().to_vec()).unwrap_or_default();
         Ok(LogTailer { files, watch: Watch::new(), shares, started: Instant::now() })
     }
 
@@ -131,6 +138,7 @@ impl LogTailer {
         }
 
         self.files.apply_acks(sink);
+        self.files.unfollow_deleted(self.now());
         if let Err(e) = self.files.positions.save_at_stop() {
             tracing::error!(
                 error = %e,
@@ -159,6 +167,10 @@ impl LogTailer {
         let scan_interval = if are_names_stale { SCAN_MIN_INTERVAL_MS } else { SCAN_INTERVAL_MS };
         if timers.full_scan.is_due(now, scan_interval) {
             self.scan_roots(sink, changes, now);
+            if timers.vanished.is_due(now, VANISHED_INTERVAL_MS) {
+                timers.vanished.record_run(now);
+                self.files.look_for_vanished(now);
+            }
             timers.full_scan.record_timed_run(now, self.now());
             are_names_stale = false;
         } else if are_names_stale {
@@ -229,6 +241,7 @@ impl LogTailer {
         let mut scanned = find::scan(&self.files.places);
         // A directory that was not watched yet may have changed since it was listed, so it needs another scan.
         changes.needs_scan = self.watch.set(&self.files.places, std::mem::take(&mut scanned.watched));
+        self.files.note_writes_to_closed(&changes.written);
         self.files.apply_scan(scanned, sink, now);
     }
 
@@ -415,6 +428,7 @@ struct Timers {
     save: LastRun,
     written: LastRun,
     report: LastRun,
+    vanished: LastRun,
     /// The number of bytes that had been read at the last save.
     saved_at_bytes: u64,
 }

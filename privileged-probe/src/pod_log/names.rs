@@ -23,6 +23,20 @@ pub(super) fn file_name(path: &[u8]) -> &[u8] {
     path.rsplit(|&b| b == b'/').next().unwrap_or(path)
 }
 
+pub(super) fn directory_of(path: &[u8]) -> &[u8] {
+    &path[..path.iter().rposition(|&b| b == b'/').unwrap_or(0)]
+}
+
+/// Returns whether a path is `dir` or lies below it. The empty path is the root.
+pub(super) fn is_within(path: &[u8], dir: &[u8]) -> bool {
+    dir.is_empty() || matches!(path.strip_prefix(dir), Some([] | [b'/', ..]))
+}
+
+/// Returns the name of the pod in a path that begins with `NAMESPACE_POD_UID`.
+pub(super) fn pod_name(path: &[u8]) -> Option<&[u8]> {
+    top_level(path).split(|&b| b == b'_').nth(1)
+}
+
 /// Returns the first component of a path, which for pod logs is the pod's directory.
 pub(super) fn top_level(path: &[u8]) -> &[u8] {
     path.split(|&b| b == b'/').next().unwrap_or(path)

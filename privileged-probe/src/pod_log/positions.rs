@@ -4,14 +4,15 @@
 //! again and the gateway discards duplicates by their IDs. Only copies and compressed forms of plain files are then
 //! delivered twice, and the generation of a file that was rewritten with the same first line cannot be recovered.
 //!
-//! The file holds a MessagePack map `{version, entries, contents, gzip_since, flushes, sets, first_sizes, in_doubt}`,
-//! followed by its little-endian CRC32C. `contents` has one item for each of `entries`. Storage format 1 has only the
-//! first two keys. A release ignores the keys that it does not know.
+//! The file holds a MessagePack map `{version, entries, contents, gzip_since, flushes, sets, first_sizes, in_doubt,
+//! followed}`, and then its little-endian CRC32C. `contents` has one item for each of `entries`. Storage format 1 has
+//! only the first two keys. A release ignores the keys that it does not know.
 //!
 //! The gateway recognises bytes by their ID, *generation* and offset, so a file gets a new generation when its offsets
 //! may hold other bytes than before. The *tail* at an offset is a hash of the bytes just before it.
 //! A position is stored under a *key*, which is a hash of what identifies its file. A *set* is a named group of files.
 
+use super::followed::Followed;
 use super::found::FOUND_MAX;
 use super::identity::Id;
 use super::names::is_pod_log;
@@ -138,6 +139,8 @@ struct Stored {
     first_sizes: Vec<(Id, u64)>,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     in_doubt: BTreeSet<Id>,
+    #[serde(default)]
+    followed: Followed,
 }
 
 /// The fields are key, generation, end, highest read, ended, seen and path.
@@ -163,6 +166,9 @@ pub(super) struct Positions {
     pub(super) first_sizes: HashMap<Id, u64>,
     /// The keys of the positions beyond which unknown bytes may have been sent before a power cut.
     in_doubt: BTreeSet<Id>,
+    pub(super) followed: Followed,
+    /// When the previous run last saved the positions, in Unix seconds.
+    pub(super) saved_before_s: u64,
     sent_tails: Option<SentTails>,
     unsaved: Unsaved,
 }
@@ -187,6 +193,8 @@ impl Positions {
             sets: BTreeSet::new(),
             first_sizes: HashMap::new(),
             in_doubt: BTreeSet::new(),
+            followed: Followed::default(),
+            saved_before_s: now,
             sent_tails: None,
             unsaved: Unsaved::Nothing,
         };
@@ -206,7 +214,9 @@ impl Positions {
             }
         };
 
-        positions.gzip_since = stored.gzip_since.unwrap_or_else(|| fs::metadata(&path).map_or(0, |meta| meta.mtime()));
+        let saved_at = fs::metadata(&path).map_or(0, |meta| meta.mtime());
+        positions.gzip_since = stored.gzip_since.unwrap_or(saved_at);
+        positions.saved_before_s = u64::try_from(saved_at).unwrap_or(0).min(now);
         positions.restore(stored, now);
         (positions, None)
     }
@@ -215,6 +225,7 @@ impl Positions {
     fn restore(&mut self, stored: Stored, now: u64) {
         self.sets = stored.sets;
         self.in_doubt = stored.in_doubt;
+        self.followed = stored.followed;
         self.first_sizes = stored.first_sizes.into_iter().collect();
 
         // No pod's file is seen while the gateway wants no pods, so that time does not count for their positions.
@@ -279,7 +290,7 @@ impl Positions {
     }
 
     pub(super) fn unsaved(&self) -> Unsaved {
-        self.unsaved
+        if self.followed.is_unsaved { Unsaved::More } else { self.unsaved }
     }
 
     /// Whether a `.gz` file dates from a release that did not record such files.
@@ -381,6 +392,7 @@ impl Positions {
     pub(super) fn save(&mut self) -> io::Result<()> {
         write(&self.dir, &self.to_stored())?;
         self.unsaved = Unsaved::Nothing;
+        self.followed.is_unsaved = false;
         if let Some(sent_tails) = &mut self.sent_tails {
             sent_tails.clear();
         }
@@ -407,6 +419,7 @@ impl Positions {
             sets: self.sets.clone(),
             in_doubt: self.in_doubt.iter().copied().filter(|key| self.current(key).is_some()).collect(),
             first_sizes: self.first_sizes.iter().map(|(id, size)| (*id, *size)).collect(),
+            followed: self.followed.clone(),
         }
     }
 

@@ -9,6 +9,7 @@ from itertools import count
 from pathlib import Path
 from threading import Event
 
+import pytest
 from opentelemetry.proto.trace.v1.trace_pb2 import Status
 from testkit.checks import wait_for
 from testkit.net import Json, free_address
@@ -160,3 +161,18 @@ def test_a_request_with_very_many_hours_keeps_the_year_a_number(bin_dir: Path, d
         wait_until_sent(gateway)
         assert gateway.command("logs", "--archive", "year", "--since", "100d").stdout.count("line") == 1_030
     assert local.query("logs", "year > 2000, count(*)", "group by 1 order by 1") == [(False, 6), (True, 1_024)]
+
+
+def test_clickhouse_reads_the_same_files(bin_dir: Path, directory: Path, local: Store) -> None:
+    chdb = pytest.importorskip("chdb", reason="ClickHouse has 500 MB, so only `make test-all STEP=archive` installs it")
+    with archiving(bin_dir, directory, local).start().wait_ready() as gateway:
+        send(gateway, "logs", [log_record("paid", THEN_NS + 5, {"items": 3})])
+        send(gateway, "traces", [span("pay", THEN_NS)])
+        wait_until_sent(gateway)
+
+    for signal, columns, expected in [
+        ("logs", "toUnixTimestamp64Nano(Timestamp), Body, LogAttributes['items']", f"{THEN_NS + 5}\tpaid\t3"),
+        ("traces", "SpanName, Duration, TraceId", f"pay\t1000000\t{'74' * 16}"),
+    ]:
+        query = f"select ServiceName, {columns} from file('{local.files}/{signal}/**/*.parquet')"
+        assert str(chdb.query(query, "TSV")).strip() == f"cart\t{expected}"

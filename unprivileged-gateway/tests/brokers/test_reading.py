@@ -148,6 +148,15 @@ def test_expired_offsets_are_a_problem(bin_dir: Path, directory: Path, kafka: Ka
         wait_equal("the lines", lambda: texts(backend), ["read", "kept"])
 
 
+def test_a_regular_expression_must_match_a_topic(bin_dir: Path, directory: Path, kafka: Kafka, backend: Backend) -> None:
+    topic = kafka.topic()
+    with reading(bin_dir, directory, kafka.broker.settings(**logs_from(f"^{topic[:-1]}.$")), backend) as gateway:
+        assert gateway.command("check").returncode == 0
+        gateway.config["receive"]["kafka"]["k"]["topics"]["logs"] = ["^misspelled.*"]
+        assert "matches no topic" in gateway.command("check").stderr
+        wait_for_problem(gateway.start().wait_ready(), "topic_unreadable", "matches no topic")
+
+
 def test_a_missing_topic_is_read_once_it_exists(bin_dir: Path, directory: Path, kafka: Kafka, backend: Backend) -> None:
     first, missing = kafka.topic(), new_name()
     kafka.write(first, [b"first"])

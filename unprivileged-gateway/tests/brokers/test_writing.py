@@ -24,7 +24,7 @@ def test_json_has_one_object_for_each_line(bin_dir: Path, directory: Path, kafka
         send(gateway.start().wait_ready(), "logs", lines)
         wait_equal("the counts", lambda: gateway.counts(DESTINATION), (3, 0, 0))
 
-    shared = {"time": "2023-11-14T22:13:20Z", "attributes": {"n": 1}, "resource": {"service.name": "cart"}}
+    shared = {"time": "2023-11-14T22:13:20.000000000Z", "attributes": {"n": 1}, "resource": {"service.name": "cart"}}
     assert list(map(json.loads, kafka.values(topic))) == [shared | {"body": f'"{number}"'} for number in range(3)]
 
 
@@ -44,6 +44,14 @@ def test_only_a_record_that_cannot_fit_is_quarantined(
     values = kafka.values(topic)
     written = [json.loads(value)["body"] for value in values] if encoding == "json" else lines_of(values)
     assert set(written) == set(fitting)
+
+
+def test_a_large_record_does_not_hide_an_outage(bin_dir: Path, directory: Path) -> None:
+    to = {"brokers": ["127.0.0.1:1"], "tls": "off", "timeout": "1s", "signals": ["logs"]}
+    with writing(bin_dir, directory, to).start().wait_ready() as gateway:
+        send_lines(gateway, [*map(str, range(50)), "x" * 1_100_000, "last"])
+        assert "records_failing" not in wait_for_problem(gateway, "destination_down")
+        assert gateway.counts(DESTINATION) == (0, 0, 52)
 
 
 def test_records_wait_for_their_topic(bin_dir: Path, directory: Path, kafka: Kafka) -> None:

@@ -72,3 +72,4 @@ mod startup_errors;
 mod sync_before_ack;
 mod syslog;
 mod target_access;
+mod why;

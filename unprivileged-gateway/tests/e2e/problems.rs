@@ -5,10 +5,11 @@ use crate::log_files::setups;
 use crate::node_logs::now_text;
 use crate::queries::{expect_nodes, get, member};
 use e2e::gateway::Setup;
-use e2e::load::sink;
+use e2e::load::{Load, sink};
 use e2e::probe::missing;
 use e2e::{binary, eventually, free_address, http, skip};
 use loadgen::kube::{Api, Options, generate};
+use loadgen::{Protocol, Signal};
 use serde_json::{Value, json};
 use std::fs;
 use std::io::{Read, Write};
@@ -283,6 +284,60 @@ async fn monitors_and_targets_that_are_not_scraped_are_listed() {
         wait_for_problem(&setup, "target_down", &closed.to_string());
         assert_eq!(get(&setup, "problems")["coverage"][0]["text"], "targets of 0 of 2 monitors");
     });
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_job_whose_rules_merge_its_targets_is_listed() {
+    let targets = [(); 2].map(|()| format!("'{}'", e2e::stand_in::start(|_| (200, "requests 1\n")))).join(", ");
+    let drop = "{ action: labeldrop, regex: instance }";
+    let copy = "{ source_labels: [ instance ], target_label: host }";
+    let job = |name, rules: &str| format!("{name}: {{ targets: [ {targets} ], metric_relabel: [ {rules} ] }}");
+    let jobs = [job("merged", drop), job("copied", &format!("{copy}, {drop}")), job("plain", "")].join(", ");
+    let setup = Setup { extra: format!("local_view: {{}}\nscrape: {{ static: {{ {jobs} }} }}\n"), ..Setup::default() };
+    let _gateway = setup.start();
+    wait_for_problem(&setup, "metrics_incomplete", "static/merged");
+    assert_eq!(all(&setup).len(), 1, "{:?}", all(&setup));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn the_list_is_not_called_empty_before_an_expected_collector_has_reported() {
+    let api = Api::start(Options::default()).await.expect("start the test server");
+    let mut pod = generate::pod(0);
+    let owner = &mut pod["metadata"]["ownerReferences"][0];
+    (owner["kind"], owner["name"]) = ("DaemonSet".into(), "collector".into());
+    let set = format!("{{ namespace: {}, daemon_set: collector }}", text(&pod["metadata"], "namespace"));
+    api.apply(pod).expect("apply the pod");
+    let extra = format!("local_view: {{}}\nkubernetes: {{ api: '{}', collectors: {set} }}\n", api.url());
+    let gateway = Setup { extra, ..Setup::default() };
+    let extra = format!("local_view: {{}}\nfleet: {{ url: 'http://{}' }}\n", gateway.http);
+    let collector = Setup { name: "node-0".into(), extra, ..Setup::default() };
+
+    block_in_place(|| {
+        let _gateway = gateway.start();
+        let unknown = gateway.run(&["problems"]);
+        let printed = String::from_utf8_lossy(&unknown.stdout);
+        assert!(unknown.status.code() == Some(69) && printed.ends_with("heard from node-0.\n"), "{unknown:?}");
+
+        let _collector = collector.start();
+        assert!(gateway.run_ok(&["problems"]).starts_with("No problems on 2 nodes"));
+    });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_listener_that_has_fallen_silent_is_listed_until_it_has_records_again() {
+    let sink = sink().await;
+    let setup = Setup::default().loki("logs", sink.loki, "");
+    let _gateway = setup.start();
+    let load = || Load::new(&setup, Protocol::Grpc, Signal::Logs);
+    load().with(|options| options.batch = 20).rate(20.0, 140.0).send().await;
+    assert_eq!(all(&setup), [Value::Null; 0]);
+
+    block_in_place(|| wait_for_problem(&setup, "source_silent", "the logs of receive.otlp"));
+    load().records(1_000).send().await;
+    block_in_place(|| wait_for_empty_list(&setup));
 }
 
 #[tokio::test]

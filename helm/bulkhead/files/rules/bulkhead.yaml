@@ -308,7 +308,7 @@ groups:
           bulkhead_problems{kind=~"restart_needed|credential_unusable|clock_unset|node_failing|cluster_incomplete"} > 0
           or bulkhead_problems{kind=~"probe_stalled|source_inactive|journal_unreadable|container_unread"} > 0
           or bulkhead_problems{kind=~"pattern_unmatched|file_skipped|file_damaged|annotation_ignored"} > 0
-          or bulkhead_problems{kind=~"topic_unreadable|topic_behind|messages_invalid|offsets_expired"} > 0
+          or bulkhead_problems{kind=~"topic_unreadable|topic_behind|messages_invalid|offsets_expired|source_silent"} > 0
           or bulkhead_problems{kind=~"kubernetes_failing|job_unusable|job_without_targets"} > 0
           or bulkhead_problems{kind=~"target_down|metrics_incomplete|stream_limit|destination_warns"} > 0
         for: 5m

@@ -71,7 +71,7 @@ def manual(trial: Trial) -> None:
     trial.alerts.allow(*OF_OUTAGE, "ReplicasAbsent")
     release, commands = Release(trial), documented_commands()
     check_refusal(trial, commands)
-    installs = [command for command in commands if command.startswith("helm install")]
+    installs = [command for command in commands if command.startswith("helm upgrade --install")]
     expect(len(installs) == 1, f"the manual should have one way to install: {installs}")
     notes = list(documents.commands(shell(trial, installs[0])))
     expect(notes, "the chart's notes have no commands")

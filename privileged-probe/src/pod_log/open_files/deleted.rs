@@ -136,6 +136,7 @@ impl OpenFiles {
              gateway runs and accepts logs"
         );
         *self.dropped.entry(reason).or_default() += bytes;
+        self.lose(inode, ipc::LossCause::GivenUp, bytes, now);
         let is_ended = false;
         self.close_file(inode, ipc::DROPPED, is_ended, sink, now);
     }

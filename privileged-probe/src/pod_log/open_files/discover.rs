@@ -66,7 +66,15 @@ impl OpenFiles {
 
     /// Forgets the files that the scan has not seen. Those that are open are still read to their end.
     fn forget_unseen(&mut self, seen: &HashSet<Inode>, sink: &dyn LogSink, now: Now) {
-        self.closed.retain(|inode, _| seen.contains(inode));
+        for (inode, closed) in self.closed.extract_if(|inode, _| !seen.contains(inode)) {
+            // It was read when it was closed, and a write since then would have been notified.
+            if let Some(key) =
+                closed.key.filter(|_| closed.len != LEN_WHILE_QUEUED && !self.failing.contains_key(&inode))
+                && self.by_key.get(&key) == Some(&inode)
+            {
+                self.positions.followed.remove(&key);
+            }
+        }
         self.failing.retain(|inode, _| seen.contains(inode) || self.open.contains_key(inode));
         self.by_key.retain(|_, inode| seen.contains(inode) || self.open.contains_key(inode));
         self.descriptions.retain(self.open.values().map(|file| (file.place, &file.path[..])));
@@ -128,7 +136,15 @@ impl OpenFiles {
                 self.positions.seen(key, &found.path, now.wall_s());
             }
         } else {
+            self.closed.entry(inode).and_modify(|closed| closed.len = LEN_WHILE_QUEUED);
             self.queued.push_back(found);
+        }
+    }
+
+    /// Records which closed files have been written to, so that a scan which misses one knows of its unread text.
+    pub(in crate::pod_log) fn note_writes_to_closed(&mut self, names: &HashSet<Name>) {
+        for inode in names.iter().filter_map(|name| self.by_name.get(name)) {
+            self.closed.entry(*inode).and_modify(|closed| closed.len = LEN_WHILE_QUEUED);
         }
     }
 
@@ -142,11 +158,10 @@ impl OpenFiles {
             // Only a scan finds the link that leads to this file.
             self.is_scan_stale = true;
         } else if let Some(closed) = self.closed.get_mut(&inode)
-            && closed.len != LEN_WHILE_QUEUED
+            && std::mem::replace(&mut closed.len, LEN_WHILE_QUEUED) != LEN_WHILE_QUEUED
             && let Ok(Some(found)) = self.places[*index].find(*index, path)
             && found.location.inode() == inode
         {
-            closed.len = LEN_WHILE_QUEUED;
             self.queued.push_back(found);
         }
     }

@@ -4,7 +4,7 @@
 //! their chunks round-robin. [`unacked`] advances the positions. [`skip`] skips old content, [`rest`] holds back a
 //! line that is not finished, [`moved`] follows renamed files, and [`deleted`] limits the space of deleted ones.
 //! [`report`] tells the gateway what is read and what is not, and [`on_request`] pauses the pods that it does not want.
-//! This module tracks changes to open files and closes them.
+//! [`vanished`] notices the files that were lost. This module tracks changes to open files and closes them.
 //!
 //! A container's file is announced only after all its earlier files are closed. A position belongs to at most one open
 //! file, and at most [`FILES_MAX`] files are open. The work per chunk does not depend on the number of files.
@@ -26,9 +26,11 @@ mod resume;
 mod send;
 mod skip;
 mod unacked;
+mod vanished;
 
 use super::compressed::Decompressor;
 use super::containers::Descriptions;
+use super::followed::Truncation;
 use super::found::FoundFile;
 use super::identity::Id;
 use super::log_root::LogRoot;
@@ -130,6 +132,10 @@ pub(super) struct OpenFiles {
     excluded: Vec<Name>,
     /// The roots whose patterns have matched nothing in the last scan.
     unmatched: Vec<usize>,
+    /// When [`vanished`] has last looked, in Unix seconds.
+    last_look_s: Option<u64>,
+    /// The name that the probe's own pod has, if it runs in one.
+    pub(super) own_pod: Vec<u8>,
     pub(super) refused: Counts,
     pub(super) dropped: Counts,
     pub(super) read_bytes: u64,
@@ -174,6 +180,8 @@ impl OpenFiles {
             refusals: HashMap::new(),
             excluded: Vec::new(),
             unmatched: Vec::new(),
+            last_look_s: None,
+            own_pod: Vec::new(),
             refused: Counts::new(),
             dropped: Counts::new(),
             read_bytes: 0,
@@ -239,8 +247,9 @@ impl OpenFiles {
 
     fn poll(&mut self, inode: Inode, sink: &dyn LogSink, now: Now) {
         let Some(file) = self.open.get_mut(&inode) else { return };
+        let truncation = Self::truncation_of(file, now);
         match poll_change(file, now) {
-            Ok(Change::Rewritten) => self.rewritten(inode, sink, now),
+            Ok(Change::Rewritten) => self.rewritten(inode, truncation, sink, now),
             Ok(Change::Modified) if file.stream.is_none() => _ = self.unresolved.entry(inode).or_insert(RETRY_AT_ONCE),
             Ok(Change::Modified | Change::Unchanged) => {}
             Err(e) => return self.unreadable(inode, &e, sink, now),
@@ -263,13 +272,16 @@ impl OpenFiles {
 
     /// Restarts a rewritten file from its beginning. The old position is kept in case a copy of the old content
     /// appears.
-    fn rewritten(&mut self, inode: Inode, sink: &dyn LogSink, now: Now) {
+    fn rewritten(&mut self, inode: Inode, truncation: Truncation, sink: &dyn LogSink, now: Now) {
         let Some(file) = self.open.get_mut(&inode) else { return };
         // A read may detect the rewrite before a poll does. An error here recurs when the file is resolved.
         let _ = file.poll(now.mono);
         let Some(stream) = file.take_stream() else { return };
         self.close_stream(&stream, "truncated", false, sink);
         let truncated_at = u64::try_from(self.open[&inode].modified).ok();
+        if let Some(followed) = self.positions.followed.get_mut(&stream.key) {
+            followed.truncation = Some(truncation);
+        }
         self.retire(stream.key, truncated_at);
         self.unresolved.insert(inode, RETRY_AT_ONCE);
     }
@@ -422,6 +434,9 @@ impl OpenFiles {
         } else {
             "rotated"
         };
+        if is_replaced {
+            self.unfollow(inode);
+        }
         self.close_file(inode, reason, !is_replaced, sink, now);
     }
 
@@ -447,6 +462,9 @@ impl OpenFiles {
     fn release(&mut self, inode: Inode, key: Option<Id>, now: Now) {
         let Some(file) = self.open.remove(&inode) else { return };
         self.unresolved.remove(&inode);
+        if key != Some(file.location.id(b"")) {
+            self.positions.followed.remove(&file.location.id(b""));
+        }
         if file.gone_since.is_none() {
             self.closed.insert(inode, ClosedFile { len: file.len, modified: file.modified, key });
             if let Some(key) = key {

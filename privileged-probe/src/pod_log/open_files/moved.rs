@@ -17,6 +17,8 @@ impl OpenFiles {
         let Some(file) = self.open.remove(&inode) else { return };
         if let Some(stream) = &file.stream {
             self.close_stream(stream, "rotated", true, sink);
+        } else {
+            self.positions.followed.remove(&file.location.id(b""));
         }
         self.sort_group(&file.group, now);
         self.moved.insert(inode, file);

@@ -32,6 +32,7 @@ impl OpenFiles {
         let paused: Vec<Inode> = paused.map(|(inode, _)| *inode).collect();
         for inode in paused {
             let is_ended = false;
+            self.unfollow(inode);
             self.close_file(inode, ipc::EVICTED, is_ended, sink, now);
             // A scan looks at a closed file again only if it changes, but this one may have unread text.
             self.closed.remove(&inode);

@@ -49,6 +49,7 @@ impl OpenFiles {
             let path = self.places[file.place].absolute(&file.path);
             tracing::error!(?path, bytes, %error, "dropping the unread text of a deleted log file that cannot be read");
             *self.dropped.entry(Refusal::Unreadable.name()).or_default() += bytes;
+            self.lose(inode, ipc::LossCause::Unreadable, bytes, now);
         }
         self.close_file(inode, ipc::UNREADABLE, false, sink, now);
     }

@@ -36,7 +36,8 @@ impl OpenFiles {
         }
 
         let (sets, files) = self.sets_and_files();
-        FileReport { sets, files, skipped: skipped.into_entries(), containers: self.pod_containers() }
+        let lost = self.positions.followed.losses(now.wall_s());
+        FileReport { sets, files, skipped: skipped.into_entries(), lost, containers: self.pod_containers() }
     }
 
     /// Forgets the refusals of the files that have been opened since.

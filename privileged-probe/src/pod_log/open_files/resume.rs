@@ -287,6 +287,12 @@ impl OpenFiles {
         }
 
         let head = file.head(|key| self.positions.current(key).is_some())?;
+        // Any other file of a container gets its position at once.
+        if !is_compressed && (head.line.is_empty() || self.places[file.place].is_plain()) {
+            let location = file.location.id(b"");
+            self.follow(inode, location);
+        }
+        let Some(file) = self.open.get_mut(&inode) else { return Ok(None) };
         // An empty file needs no retries. The poll that sees it grow makes it unresolved again.
         if head.line.is_empty() && !is_compressed {
             self.unresolved.remove(&inode);
@@ -504,10 +510,15 @@ impl OpenFiles {
         position.seen = now.wall_s();
         position.truncated = None;
         self.positions.put(key, position);
+        if key != keys.location_only {
+            self.positions.followed.remove(&keys.location_only);
+        }
         if is_over {
+            self.positions.followed.remove(&key);
             self.release(inode, Some(key), now);
             return;
         }
+        self.follow(inode, key);
 
         // After a power cut, a position is in doubt: its file may have lost bytes that were sent, and may get others at
         // the same offsets. That holds for a container's log too. Nothing is sent until the new generation is saved.
@@ -536,6 +547,7 @@ impl OpenFiles {
     fn transfer(&mut self, from: Id, to: Id) {
         let Some(position) = self.positions.take(&from) else { return };
         self.unacked.moved(&position, to);
+        self.positions.followed.transfer(&from, to);
         self.positions.put(to, position);
     }
 }

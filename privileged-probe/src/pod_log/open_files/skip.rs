@@ -11,6 +11,7 @@ use super::rest::REST_WAIT_MAX_MS;
 use super::{Name, OpenFiles};
 use crate::pod_log::found::ScanResult;
 use crate::pod_log::identity::Head;
+use crate::pod_log::names::is_within;
 use crate::pod_log::now::Now;
 use crate::pod_log::options::StartAt;
 use crate::pod_log::safe_open::Refusal;
@@ -110,8 +111,4 @@ impl OpenFiles {
 
 fn is_within_any(dirs: &[Name], root: usize, path: &[u8]) -> bool {
     dirs.iter().any(|(dir_root, dir)| *dir_root == root && is_within(path, dir))
-}
-
-fn is_within(path: &[u8], dir: &[u8]) -> bool {
-    dir.is_empty() || matches!(path.strip_prefix(dir), Some([] | [b'/', ..]))
 }

@@ -106,13 +106,16 @@ impl Unacked {
         {
             let is_done = oldest.is_closed && oldest.durable_offset == oldest.sent_offset;
             let is_ended = is_done && oldest.is_ended && chain.numbers.len() == 1;
-            positions.advance(&chain.key, |position| {
-                // The key may belong to another stream by now.
-                if name_of(position) == stream {
+            // The key may belong to another stream by now.
+            if positions.current(&chain.key).is_some_and(|position| name_of(position) == stream) {
+                positions.advance(&chain.key, |position| {
                     position.advance(oldest.durable_offset);
                     position.ended |= is_ended;
+                });
+                if is_ended {
+                    positions.followed.remove(&chain.key);
                 }
-            });
+            }
             if !is_done {
                 return;
             }

@@ -44,6 +44,8 @@ pub(crate) struct Received {
     pub(crate) trimmed: u64,
     pub(crate) status: Status,
     pub(crate) has_status: bool,
+    /// The number of reports of the files. `status` keeps the last one.
+    pub(crate) reports: u64,
     /// A file to copy, and the path of the copy.
     copy_at_first_bytes: Option<(PathBuf, PathBuf)>,
     durable: Vec<(u32, u64)>,
@@ -320,7 +322,10 @@ impl LogSink for FakeGateway {
 
     fn status(&self, change: &mut dyn FnMut(&mut Status)) {
         let mut held = self.0.held.lock().unwrap();
+        let earlier = held.status.files.take();
         change(&mut held.status);
+        held.reports += u64::from(held.status.files.is_some());
+        held.status.files = held.status.files.take().or(earlier);
         held.has_status = true;
         self.0.changed.notify_all();
     }

@@ -9,6 +9,7 @@ mod on_request;
 mod plain_files;
 mod selection;
 mod shares;
+mod vanished;
 mod writers;
 
 use crate::common::{Event, FakeGateway, Node, Reader, append};

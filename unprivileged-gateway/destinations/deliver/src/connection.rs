@@ -32,6 +32,8 @@ pub(crate) struct Attempt {
 pub(crate) enum Checked {
     /// An empty request has reached this URL, whose secrets are masked.
     Reached(String),
+    /// A question has reached the backend. The text says what it has for this signal.
+    Found(String),
     /// No request was needed. The text says what will happen to the records.
     Local(String),
 }

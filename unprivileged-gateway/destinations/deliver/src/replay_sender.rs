@@ -86,6 +86,9 @@ impl ReplaySender {
         signal: Signal,
     ) -> Result<ReplaySender, SetupError> {
         let failed = |why: String| SetupError::Other { destination: id.to_string(), why };
+        if id.kind().starts_with("receive.") {
+            return Err(failed("the messages of a source cannot be replayed, only read again".into()));
+        }
         let to = config.send.find(id.as_str()).ok_or_else(|| failed("it is not in the configuration".into()))?;
         let settings = DeliverySettings::new(config, id, to);
         let router = settings.router(signal).map_err(|error| failed(error.to_string()))?;

@@ -195,7 +195,23 @@ pub(super) async fn list(
 
     let own = app.parts.telemetry.problems().list();
     let (nodes, list) = if is_of_all { app.other_nodes.problems_with(own) } else { (1, own) };
-    Ok(json(StatusCode::OK, &ProblemsResponse { now_ms: telemetry::unix_ms(), nodes, list }))
+    let unheard = if is_of_all { unheard(&app, &list) } else { Vec::new() };
+    Ok(json(StatusCode::OK, &ProblemsResponse { now_ms: telemetry::unix_ms(), nodes, unheard, list }))
+}
+
+/// Returns the expected nodes that have neither told their problems nor become one.
+fn unheard(app: &App, list: &ProblemList) -> Vec<String> {
+    let (parts, answers) = (&app.parts, app.other_nodes.within(SHOWN_FOR));
+    let is_silent = |name: &str| list.problems.iter().any(|it| it.kind == Kind::NodeSilent.name() && it.node == name);
+    let is_known = |name: &str| answers.as_ref().is_some_and(|answers| answers.heard.contains(name)) || is_silent(name);
+
+    let expected = crate::fleet::nodes_with_collectors(parts).into_keys();
+    let mut unheard = Vec::from_iter(expected.filter(|name| !is_known(name)).map(|name| name.to_string()));
+    if parts.reloads.status().collectors.is_some() && !parts.pods.has_source() {
+        unheard.push("the Kubernetes API".to_owned());
+    }
+    unheard.extend(parts.cluster.awaited().map(|_| "the other members".to_owned()));
+    unheard
 }
 
 pub(super) async fn part(State(app): State<Arc<App>>, _: Query<()>) -> Result<Response, ApiError> {

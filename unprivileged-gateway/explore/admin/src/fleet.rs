@@ -86,7 +86,7 @@ pub(super) fn update_own_report(parts: &AdminContext, snapshot: &StatusSnapshot,
     parts.telemetry.fleet().set_own(own_report(parts, snapshot, now_ms));
 }
 
-fn nodes_with_collectors(parts: &AdminContext) -> BTreeMap<Arc<str>, bool> {
+pub(super) fn nodes_with_collectors(parts: &AdminContext) -> BTreeMap<Arc<str>, bool> {
     let status = parts.reloads.status();
     let Some(set) = &status.collectors else { return BTreeMap::new() };
     let existing = parts.pods.all().into_iter().filter(|(_, is_deleted)| !is_deleted);

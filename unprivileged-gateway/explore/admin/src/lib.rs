@@ -9,6 +9,7 @@
 //! - `search.rs` and `count.rs` ask all nodes through `nodes.rs`. `evidence.rs` finds the traces of an incident,
 //!   and `incident_times.rs` its start and end.
 //! - `problems/mod.rs` gathers the list of problems, and `all_nodes.rs` adds those of the other nodes.
+//! - `silence/` compares sources with their past, and `why/` follows the records of one sender.
 //! - `release.rs` sends held-back records on all nodes (ADR 33), `usage/offer.rs` suggests rules (ADR 42), and
 //!   `service_changes.rs` selects the records of two versions.
 
@@ -38,6 +39,7 @@ mod parameters;
 mod preview;
 mod problems;
 mod purge;
+mod quarantine;
 mod release;
 pub mod reloads;
 mod reports;
@@ -50,6 +52,7 @@ mod service_changes;
 mod services;
 mod session;
 mod sign_in;
+mod silence;
 mod status;
 mod stored;
 mod summary;
@@ -59,6 +62,7 @@ mod usage;
 mod wal;
 mod wal_reports;
 pub mod wal_service;
+mod why;
 
 pub use api_error::ApiError;
 pub use serve::{CONNECTIONS_MAX, HEADER_BYTES_MAX};
@@ -155,6 +159,7 @@ struct App {
     incident_times: incident_times::IncidentTimes,
     outages: outages::Outages,
     problem_updates: problems::Updates,
+    silence: silence::Silence,
     released_traces: release::ReleasedTraces,
     archives: archive::Archives,
     other_nodes: all_nodes::OtherNodes,
@@ -190,6 +195,7 @@ impl Admin {
             incident_times: incident_times::IncidentTimes::default(),
             outages: outages::Outages::default(),
             problem_updates: problems::Updates::default(),
+            silence: silence::Silence::default(),
             released_traces: release::ReleasedTraces::default(),
             other_nodes: all_nodes::OtherNodes::default(),
             streams: Arc::new(Semaphore::new(events::STREAMS_MAX)),
@@ -213,6 +219,7 @@ impl Admin {
         // Dropping the set on return aborts the tasks.
         let mut ticks = JoinSet::new();
         ticks.spawn(tick(self.app.clone()));
+        ticks.spawn(silence::watch(self.app.clone()));
         ticks.spawn(indexing::keep_index(self.app.clone()));
         if let Some(tls) = tls.clone() {
             ticks.spawn(tls.watch());
@@ -237,6 +244,9 @@ fn routes() -> Vec<(&'static str, MethodRouter<Arc<App>>)> {
         ("/api/v1/status", get(current_status)),
         ("/api/v1/problems", get(all_nodes::list)),
         (all_nodes::PART_PATH, get(all_nodes::part)),
+        (silence::PART_PATH, get(silence::part)),
+        ("/api/v1/why", get(why::why)),
+        (why::PART_PATH, get(why::part)),
         ("/api/v1/events", get(events::events)),
         ("/api/v1/history", get(history)),
         ("/api/v1/logs", get(explore::logs)),
@@ -296,10 +306,10 @@ fn routes() -> Vec<(&'static str, MethodRouter<Arc<App>>)> {
         ("/api/v1/wal/stats", get(wal::stats)),
         ("/api/v1/leave", post(leave)),
         ("/api/v1/wal/verify", post(wal::verify)),
-        ("/api/v1/wal/quarantine", get(wal::quarantine)),
+        ("/api/v1/wal/quarantine", get(quarantine::list)),
         ("/api/v1/wal/quarantine/{id}", get(wal::quarantined)),
-        ("/api/v1/wal/quarantine/replay", post(wal::replay_quarantine)),
-        ("/api/v1/wal/quarantine/purge", post(wal::purge_quarantine)),
+        ("/api/v1/wal/quarantine/replay", post(quarantine::replay)),
+        ("/api/v1/wal/quarantine/purge", post(quarantine::purge)),
         ("/api/v1/wal/replay/{kind}/{name}", post(wal::replay)),
         ("/api/v1/wal/export/{log}", get(wal::export)),
         ("/api/v1/wal/purge", post(purge::purge)),

@@ -148,6 +148,7 @@ fn is_shared(method: &str, path: &str) -> bool {
     match (method, path.strip_prefix("/api/v1/")) {
         ("GET", Some("services" | "targets" | "usage" | "series" | "query_range")) => true,
         ("GET", Some("stored/logs" | "stored/spans" | "sampling/preview" | "status/node")) => true,
+        ("GET", Some("wal/quarantine")) | ("POST", Some("wal/quarantine/replay" | "wal/quarantine/purge")) => true,
         ("GET", Some(path)) => path.starts_with("search/"),
         ("POST", Some(path)) => ["release", "wal/purge"].contains(&path) || path.starts_with("wal/forget/"),
         _ => false,

@@ -63,6 +63,11 @@ impl ConfigStatus {
         self.refused = None;
     }
 
+    pub fn has_section(&self, section: &str) -> bool {
+        let is_within = |rest: &str| rest.is_empty() || rest.starts_with(['.', '[']);
+        self.active.explain.iter().any(|value| value.path.strip_prefix(section).is_some_and(is_within))
+    }
+
     /// Whether the operator has written a section, and has not just got it with the built-in configuration.
     pub fn asks_for(&self, section: &str) -> bool {
         let is_written = |value: &ConfigValue| value.path.starts_with(section) && value.layer != "default";

@@ -141,6 +141,8 @@ fn sources(parts: &AdminContext, snapshot: &StatusSnapshot, components: &[Compon
             }
             // Its first samples arrive soon after the start.
             Source::Host => false,
+            // Its topics may carry only some of the signals.
+            Source::Kafka => false,
             other => components.iter().flat_map(|component| &component.sources).any(|name| name == other.name()),
         };
         let listener = is_configured && row.source.can_carry(row.signal) && log_of(snapshot, row.signal).is_some();

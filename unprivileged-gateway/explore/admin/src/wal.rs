@@ -5,7 +5,7 @@
 use crate::api_error::{ApiError, json};
 use crate::parameters::Query;
 use crate::{App, blocking};
-use api::parameters::{ExportParameters, PurgeParameters, QuarantineParameters, QuarantineSelection, ReplayParameters};
+use api::parameters::{ExportParameters, ReplayParameters};
 use api::{
     ExportResponse, ForgetResponse, PurgeResponse, QuarantineItemResponse, QuarantineReplayResponse,
     QuarantineResponse, ReplayResponse, SetAsideResponse, VerifyResponse, WalStatsResponse,
@@ -21,10 +21,6 @@ use std::sync::Arc;
 use store::quarantine::Selection;
 use telemetry::now_ns;
 use wal::DestinationId;
-
-/// The default page size of the quarantine list.
-const DEFAULT_ROWS: usize = 100;
-const ROWS_MAX: usize = 1000;
 
 /// The operator's commands on the WALs. The methods are called on a blocking thread.
 pub trait WalAdmin: Send + Sync + 'static {
@@ -108,11 +104,6 @@ pub(super) async fn stats(State(app): State<Arc<App>>, _: Query<()>) -> ApiResul
     run_blocking(&app, |service| service.stats()).await
 }
 
-pub(super) async fn quarantine(State(app): State<Arc<App>>, Query(query): Query<QuarantineParameters>) -> ApiResult {
-    let limit = query.limit.unwrap_or(DEFAULT_ROWS).clamp(1, ROWS_MAX);
-    run_blocking(&app, move |service| service.quarantine(limit, query.before)).await
-}
-
 pub(super) async fn quarantined(State(app): State<Arc<App>>, _: Query<()>, uri: Uri) -> ApiResult {
     let id =
         last_segment(&uri).parse().map_err(|_| ApiError::missing("the ID of a quarantined item must be a number"))?;
@@ -135,32 +126,6 @@ pub(super) async fn replay(State(app): State<Arc<App>>, Query(query): Query<Repl
     let [from, to] = [query.from, query.to].map(|ms| Some(ms?.saturating_mul(1_000_000)));
     let range = TimeRange { from: from.unwrap_or(0), to: to.unwrap_or_else(now_ns) };
     run_blocking(&app, move |service| service.replay(&id, only_signal, range)).await
-}
-
-pub(super) async fn replay_quarantine(
-    State(app): State<Arc<App>>,
-    Query(query): Query<QuarantineSelection>,
-) -> ApiResult {
-    let selection = selection(&query)?;
-    run_blocking(&app, move |service| service.replay_quarantine(&selection)).await
-}
-
-pub(super) async fn purge_quarantine(State(app): State<Arc<App>>, Query(query): Query<PurgeParameters>) -> ApiResult {
-    let selection = selection(&query.items)?;
-    run_blocking(&app, move |service| service.purge_quarantine(&selection, query.confirm)).await
-}
-
-fn selection(query: &QuarantineSelection) -> Result<Selection, ApiError> {
-    let destination = match query.destination.as_str() {
-        "" => None,
-        text => {
-            let (kind, name) = text
-                .split_once('/')
-                .ok_or_else(|| ApiError::bad("destination must have the form KIND/NAME".to_owned()))?;
-            Some(DestinationId::new(kind, name))
-        }
-    };
-    Ok(Selection { destination, id: query.id })
 }
 
 /// Returns a segment of the path, counted from the end.

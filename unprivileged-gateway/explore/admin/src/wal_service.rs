@@ -177,7 +177,7 @@ impl WalAdmin for StoreAdmin {
         for DestinationReplay { destination, sent, records, refused, left, .. } in &rows {
             tracing::info!(destination, sent, records, refused, left, "replayed quarantined items");
         }
-        Ok(QuarantineReplayResponse { destinations: rows })
+        Ok(QuarantineReplayResponse { destinations: rows, nodes: Vec::new() })
     }
 
     fn purge_quarantine(&self, selection: &Selection, is_confirmed: bool) -> Result<PurgeResponse, ApiError> {

@@ -167,7 +167,13 @@ pub fn quarantine_list(
     }
     rows.truncate(limit);
     let total = summary.total();
-    Ok(QuarantineResponse { total: total.pieces, bytes: total.bytes, records: total.records, items: rows })
+    Ok(QuarantineResponse {
+        total: total.pieces,
+        bytes: total.bytes,
+        records: total.records,
+        items: rows,
+        nodes: Vec::new(),
+    })
 }
 
 fn row(frame: &Frame, summary: &Summary, prepare: Prepare<'_>) -> Option<QuarantineItem> {

@@ -367,6 +367,12 @@ test('facets and the filter narrow the lines, are stored in the URL, and can be 
     assert.ok(!page.url().includes('?'));
   }));
 
+test('an empty list of lines says what has become of the chosen service, whose name stays text', () =>
+  on('well', `logs?service=${encodeURIComponent('<b>cart')}`, {}, async (page) => {
+    await page.locator(id('why')).getByText('Nothing has come from <b>cart;').waitFor();
+    assert.deepEqual(await page.locator(id('why')).locator('dt').allInnerTexts(), ['received', 'stored']);
+  }));
+
 test('markup in a log line is displayed as text', () =>
   on('well', 'logs', {}, async (page) => {
     await page.locator(id('log-line')).getByText('<img src=x onerror=alert(1)>').first().waitFor();

@@ -51,10 +51,11 @@ mod targets;
 mod traces;
 mod usage;
 mod wal;
+mod why;
 
 pub use {
     changes::*, cluster::*, config::*, logs::*, metrics::*, probe::*, problems::*, profiles::*, quarantine::*,
-    release::*, sampling::*, search::*, services::*, status::*, targets::*, traces::*, usage::*, wal::*,
+    release::*, sampling::*, search::*, services::*, status::*, targets::*, traces::*, usage::*, wal::*, why::*,
 };
 
 deserializable!(

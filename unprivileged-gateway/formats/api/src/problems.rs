@@ -16,6 +16,8 @@ deserializable!(
         pub now_ms: u64,
         /// The number of nodes that the list covers.
         pub nodes: u64,
+        /// The nodes that are expected, and whose problems are not known yet.
+        pub unheard: Vec<String>,
         #[serde(flatten)]
         pub list: ProblemList,
     }

@@ -1,5 +1,7 @@
 //! The quarantine, which holds the records that backends rejected, and the operations on it.
 
+use crate::NodeAnswer;
+
 deserializable!(
     pub struct QuarantineResponse {
         /// The number of items in the whole quarantine, to which `bytes` and `records` also refer.
@@ -8,6 +10,8 @@ deserializable!(
         pub records: u64,
         /// The items, newest first, with `text` and `labels` truncated to 1 KiB.
         pub items: Vec<QuarantineItem>,
+        /// The nodes that were asked, if there is a `scope`.
+        pub nodes: Vec<NodeAnswer>,
     }
 
     pub struct QuarantineItem {
@@ -34,6 +38,8 @@ deserializable!(
 
     pub struct QuarantineReplayResponse {
         pub destinations: Vec<DestinationReplay>,
+        /// The nodes that were asked, if there is a `scope`.
+        pub nodes: Vec<NodeAnswer>,
     }
 
     pub struct DestinationReplay {
@@ -54,6 +60,8 @@ deserializable!(
         /// Whether the items were deleted, and not only listed.
         pub purged: bool,
         pub destinations: Vec<PurgedItems>,
+        /// The nodes that were asked, if there is a `scope`.
+        pub nodes: Vec<NodeAnswer>,
     }
 
     pub struct PurgedItems {

@@ -80,6 +80,10 @@ pub fn main(before_serving: fn()) -> ExitCode {
             Ok(loaded) => exit_code(commands::targets::run(&loaded.config, &shown, &mut stdout(), &mut stderr())),
             Err(code) => code,
         },
+        Invocation::Why { request, args } => match locate_to_read(&request) {
+            Ok(loaded) => exit_code(commands::why::run(&loaded.config, args, &mut stdout(), &mut stderr())),
+            Err(code) => code,
+        },
         Invocation::Problems { request, scope, format } => match locate_to_read(&request) {
             Ok(loaded) => {
                 exit_code(commands::problems::run(&loaded.config, &scope, format, &mut stdout(), &mut stderr()))

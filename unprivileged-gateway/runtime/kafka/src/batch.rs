@@ -7,10 +7,11 @@
 //! - A batch that is too large or damaged is replaced by a *substitute*: one message with the compressed bytes, whose
 //!   key is [`SUBSTITUTE_KEY`] and the reason. So it arrives with its topic and offset, and reading continues after it.
 //!
-//! Limitations: Snappy stays with librdkafka, because it expands at most 22 times. A substitute has the format of Kafka
-//! 0.11 and later, so such a batch of an older format stops its partition.
+//! Limitations: Snappy stays with librdkafka, because it expands at most 22 times. Its messages and uncompressed ones
+//! are therefore limited only by the size of a response. A substitute has the format of Kafka 0.11 and later, so such a
+//! batch of an older format stops its partition.
 
-use model::wire::{put_varint, zigzag};
+use model::wire::{put_varint, varint, zigzag};
 use std::io::{self, Read};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -19,6 +20,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 pub const BATCH_BYTES_MAX: usize = 32 << 20;
 /// No further batch of a broker is expanded while this much of the earlier ones is in memory.
 const UNREAD_BYTES_MAX: usize = 16 << 20;
+/// What librdkafka allocates for each message beside its bytes.
+const MESSAGE_OVERHEAD_BYTES: usize = 384;
+/// The maximum number of messages in a batch. Producers usually stop at 10,000.
+const MESSAGES_MAX: usize = 250_000;
 pub const SUBSTITUTE_KEY: &[u8] = b"\0bulkhead-unreadable-batch\0";
 
 thread_local! {
@@ -35,6 +40,7 @@ pub enum Codec {
 /// The messages of a batch, which count as unread until this is dropped.
 pub struct Expanded {
     bytes: Vec<u8>,
+    memory_bytes: usize,
     unread_bytes: Arc<AtomicUsize>,
 }
 
@@ -47,7 +53,7 @@ impl Expanded {
 
 impl Drop for Expanded {
     fn drop(&mut self) {
-        self.unread_bytes.fetch_sub(self.bytes.len(), Ordering::Relaxed);
+        self.unread_bytes.fetch_sub(self.memory_bytes, Ordering::Relaxed);
     }
 }
 
@@ -63,11 +69,27 @@ pub fn expand(codec: Codec, compressed: &[u8]) -> Option<Expanded> {
             substitute(compressed, &format!("its batch expands to more than {} MiB", BATCH_BYTES_MAX >> 20))
         }
         Ok(bytes) if bytes.is_empty() => substitute(compressed, "its batch is empty"),
+        Ok(bytes) if count_messages(&bytes) > MESSAGES_MAX => {
+            substitute(compressed, &format!("its batch has more than {MESSAGES_MAX} messages"))
+        }
         Ok(bytes) => bytes,
         Err(error) => substitute(compressed, &format!("its batch cannot be decompressed: {error}")),
     };
-    unread_bytes.fetch_add(bytes.len(), Ordering::Relaxed);
-    Some(Expanded { bytes, unread_bytes })
+    let memory_bytes = bytes.len() + count_messages(&bytes) * MESSAGE_OVERHEAD_BYTES;
+    unread_bytes.fetch_add(memory_bytes, Ordering::Relaxed);
+    Some(Expanded { bytes, memory_bytes, unread_bytes })
+}
+
+/// Each message begins with twice its length. The formats before Kafka 0.11 begin with a zero, and count as none.
+fn count_messages(mut rest: &[u8]) -> usize {
+    let mut count = 0;
+    while let Ok(length @ 1..) = varint(&mut rest)
+        && let Some(after) = rest.get((length / 2) as usize..)
+    {
+        rest = after;
+        count += 1;
+    }
+    count
 }
 
 /// Stops one byte above [`BATCH_BYTES_MAX`].
@@ -110,10 +132,22 @@ mod tests {
         zstd::encode_all(io::repeat(0).take(count as u64), 1).unwrap()
     }
 
+    fn small_messages(count: usize) -> Vec<u8> {
+        zstd::encode_all(&b"\x0e\0\0\0\x01\x02a\0".repeat(count)[..], 1).unwrap()
+    }
+
+    #[test]
+    fn many_small_messages_count_with_their_overhead() {
+        let compressed = small_messages(UNREAD_BYTES_MAX / MESSAGE_OVERHEAD_BYTES);
+        let _first = expand(Codec::Zstd, &compressed).unwrap();
+        assert!(expand(Codec::Zstd, &compressed).is_none());
+    }
+
     #[test]
     fn a_large_or_damaged_batch_becomes_a_small_substitute() {
         for (codec, compressed, why) in [
             (Codec::Zstd, zeros(BATCH_BYTES_MAX + 1), "more than 32 MiB"),
+            (Codec::Zstd, small_messages(MESSAGES_MAX + 1), "more than 250000 messages"),
             (Codec::Zstd, zeros(100)[..9].to_vec(), "cannot be decompressed"),
             (Codec::Gzip, b"no gzip at all".to_vec(), "cannot be decompressed"),
             (Codec::Lz4, b"no lz4 at all".to_vec(), "cannot be decompressed"),

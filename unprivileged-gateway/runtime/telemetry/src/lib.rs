@@ -37,6 +37,7 @@ mod remote_storage_families;
 pub mod rules;
 pub mod sampling;
 pub mod scrape;
+pub mod senders;
 mod snapshot;
 pub mod source;
 mod span_metrics;
@@ -139,6 +140,7 @@ struct Inner {
     fleet: fleet::Fleet,
     incidents: incidents::OpenIncidents,
     sampling: sampling::Sampling,
+    senders: senders::Senders,
     usage: usage::Usage,
     /// The time at which metrics were last accepted, in Unix milliseconds.
     newest_metrics: AtomicU64,
@@ -230,6 +232,7 @@ impl Telemetry {
             fleet: fleet::Fleet::default(),
             incidents: incidents::OpenIncidents::default(),
             sampling: sampling::Sampling::default(),
+            senders: senders::Senders::default(),
             usage: usage::Usage::default(),
             newest_metrics: AtomicU64::default(),
         }))
@@ -437,6 +440,10 @@ impl Telemetry {
 
     pub fn incidents(&self) -> &incidents::OpenIncidents {
         &self.0.incidents
+    }
+
+    pub fn senders(&self) -> &senders::Senders {
+        &self.0.senders
     }
 
     pub fn usage(&self) -> &usage::Usage {

@@ -171,7 +171,9 @@ impl Target {
     /// Returns the URL as it may be shown or stored, without the values of its query.
     pub fn masked_url(&self) -> String {
         let url = self.url();
-        if self.path.contains('?') { config::mask_url(&url) } else { url }
+        // The gateway itself asks for the length of a profile.
+        let is_own = |query: &str| query.strip_prefix("seconds=").is_some_and(|value| value.parse::<u16>().is_ok());
+        if self.path.split_once('?').is_some_and(|(_, query)| !is_own(query)) { config::mask_url(&url) } else { url }
     }
 
     /// Returns the whole URL, such as `http://10.0.0.1:9100/metrics`. Its query may hold a credential.

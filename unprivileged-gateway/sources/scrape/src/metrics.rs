@@ -122,6 +122,7 @@ impl<I: FrameSink> TargetTask for MetricsScraper<I> {
         if let Some(failure) = error {
             return Err(failure.into());
         }
+        let _ = scrape.samples.set((sums.scraped, sums.kept));
         written.map_err(|text| ScrapeFailure::Ours("refused", text))?;
         match skipped::describe(&sums, is_cut, state.series.name_of_too_large()) {
             Some(text) => self.report_skipped(scrape, &sums, is_cut, secrets().apply(&text)),

@@ -2,7 +2,10 @@
 
 use crate::{ActiveTarget, LastScrape, Targets};
 use discovery::{Job, Target};
+use metrics::relabel::{Action, Rules};
+use model::labels::Labels;
 use pods::PodIndex;
+use std::collections::HashMap;
 use std::time::Duration;
 use telemetry::problems::{Counted, EVENT_LIFETIME, Finding, Kind, Observations, Tally};
 
@@ -55,11 +58,62 @@ fn observe_job(job: &Job, observed: &mut Observations) {
         observed.add(finding.after(NEW_OBJECT));
     }
 
+    if let Some([first, second]) = merged_targets(job) {
+        let [first, second] = [first, second].map(name);
+        let text = format!("no label tells {first} and {second} apart, so their samples are mixed in the same series");
+        let remedy = "Change the job's relabelling so that it keeps `instance` or `pod`.";
+        observed.add(
+            Finding::new(Kind::MetricsIncomplete, &job.id, text, remedy)
+                .caused_by(format!("{} merges", job.id))
+                .after(NEW_OBJECT),
+        );
+    }
+
     // The notices of other jobs are about settings, and do not cost a target.
     let is_of_annotations = job.annotated_pods.is_some() || job.id.starts_with("profiles/");
     if let Some(notice) = job.notice.as_ref().filter(|_| is_of_annotations) {
         observed.add(Finding::new(Kind::AnnotationIgnored, &job.id, notice, "Correct the pod's annotations."));
     }
+}
+
+/// Returns two targets whose series get the same labels. With `honor_labels`, the responses may tell them apart.
+fn merged_targets(job: &Job) -> Option<[&Target; 2]> {
+    if job.settings.honor_labels || job.id.starts_with("profiles/") {
+        return None;
+    }
+    let rules = &job.settings.metric_relabel;
+    let mut is_kept = HashMap::new();
+    let mut by_labels: HashMap<u64, &Target> = HashMap::new();
+    for target in &job.targets {
+        for (name, _) in target.labels.iter() {
+            is_kept.entry(name).or_insert_with(|| keeps_label(rules, name));
+        }
+        // A rule may copy a label before another removes it, so the comparison needs all rules.
+        if let Some(other) = by_labels.insert(target.labels.hash_of(|name| is_kept[name]), target)
+            && other.address != target.address
+            && relabelled(rules, other) == relabelled(rules, target)
+        {
+            return Some([other, target]);
+        }
+    }
+    None
+}
+
+fn keeps_label(rules: &Rules, name: &str) -> bool {
+    rules.actions().enumerate().all(|(at, action)| match action {
+        Action::LabelDrop => !rules.matches_name(at, name),
+        Action::LabelKeep => rules.matches_name(at, name),
+        _ => true,
+    })
+}
+
+/// Returns the labels that the rules leave to a series without labels of its own, if none drops it.
+fn relabelled(rules: &Rules, target: &Target) -> Labels {
+    let mut labels = target.labels.edit();
+    for at in 0..rules.len() {
+        rules.apply_one(at, &mut labels);
+    }
+    labels.finish()
 }
 
 /// Each endpoint of a monitor counts. One whose service has no pods has nothing to collect, and does not count.
@@ -83,6 +137,13 @@ fn observe_target(active: &ActiveTarget, last: &LastScrape, pods: &PodIndex, obs
         // A single scrape that was missed is replaced by the next one.
         observed.add(finding.caused_by(why).after(active.target.interval + RESTART));
         return;
+    }
+
+    if let (None, Some(since_ms)) = (&last.error, last.samples.small_since_ms) {
+        let text = format!("it responds with {} samples, after at least {}", last.samples.scraped, last.samples.fewest);
+        let remedy = "Check its exporter, and what that reads.";
+        let finding = Finding::new(Kind::SourceSilent, name(&active.target), text, remedy).caused_by(job);
+        observed.add(finding.since(since_ms.max(0).cast_unsigned()).after(active.target.interval + RESTART));
     }
 
     let (Some(error), Some(down_since_ms)) = (&last.error, last.down_since_ms) else { return };

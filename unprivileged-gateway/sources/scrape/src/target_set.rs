@@ -44,6 +44,7 @@ pub struct LastScrape {
     pub warning: Option<Arc<str>>,
     /// The WAL has refused every scrape since this one.
     pub is_outdated: bool,
+    pub samples: crate::SampleCounts,
 }
 
 impl ActiveTarget {

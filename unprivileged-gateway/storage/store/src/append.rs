@@ -93,7 +93,7 @@ impl Store {
         let header = model::envelope::header_with_hidden(incoming.kind, &incoming.intake_meta, mark);
         let extras = Extras { companion: Some(companion), passed, ..Extras::default() };
         let appended = self.append_frame(signal_log, incoming, &header, extras)?;
-        crate::usage::count(incoming, self.0.telemetry.usage());
+        crate::usage::count(incoming, self.telemetry());
         Ok(appended)
     }
 

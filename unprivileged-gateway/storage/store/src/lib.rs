@@ -71,6 +71,7 @@ mod role;
 mod sampler_cursor;
 pub mod saved_state;
 pub mod schedule;
+mod sender_counts;
 mod storage;
 mod unconfigured;
 pub mod unset_clock;

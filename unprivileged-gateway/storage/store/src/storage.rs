@@ -126,6 +126,7 @@ impl Storage {
     pub(crate) fn forget_derived(&self, signal: Signal) {
         self.derived.restart_series(signal);
         self.store.telemetry().usage().forget(signal);
+        self.store.telemetry().senders().forget(signal);
         if signal == Signal::Metrics {
             self.offers.clear();
         }

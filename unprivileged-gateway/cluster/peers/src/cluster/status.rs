@@ -195,7 +195,8 @@ impl Cluster {
         let membership = self.0.membership.as_ref()?;
         let table = self.0.table.load();
         let present = |at: &SocketAddr| table.members.iter().any(|member| member.info.addr == *at);
-        let absent = membership.expected.lock().iter().filter(|at| !present(at)).count();
+        let missing = Vec::from_iter(membership.expected.lock().iter().filter(|at| !present(at)).copied());
+        let (absent, first) = (missing.len(), missing.first().map(SocketAddr::to_string).unwrap_or_default());
         match &table.idle {
             Some(InactiveReason::Conflict(other)) => Some(format!(
                 "the member at {other} is also named {}, so this gateway scrapes no clustered targets; give each \
@@ -207,15 +208,15 @@ impl Cluster {
                  (cluster.wait_for_size)",
                 membership.config.wait_for_size
             )),
-            _ if table.members.len() < 2 && absent > 0 => {
-                Some(format!("alone in the cluster, but {absent} more expected (cluster.join)"))
-            }
+            _ if table.members.len() < 2 && absent > 0 => Some(format!(
+                "alone in the cluster, but {absent} more expected (cluster.join); {first} does not respond"
+            )),
             Some(InactiveReason::NotReady) => membership
                 .lists_notice()
                 .or_else(|| Some("this member currently scrapes no clustered targets".to_owned())),
             None if absent > 0 => Some(format!(
-                "{absent} of the addresses behind cluster.join did not respond; if a gateway runs there, the network \
-                 is partitioned, and both sides scrape every target"
+                "{absent} of the addresses behind cluster.join did not respond, such as {first}; if a gateway runs \
+                 there, the network is partitioned, and both sides scrape every target"
             )),
             None => None,
         }

@@ -194,7 +194,8 @@ async fn a_member_that_finds_no_peer_reports_it_and_works() {
     while !cluster.owns(1) {
         timeout(TIMEOUT, changes.changed()).await.unwrap().unwrap();
     }
-    assert_eq!(cluster.notice().as_deref(), Some("alone in the cluster, but 1 more expected (cluster.join)"));
+    let notice = cluster.notice().unwrap();
+    assert!(notice.starts_with("alone in the cluster, but 1 more expected (cluster.join); 127.0.0.1:"), "{notice}");
 }
 
 #[test]

@@ -197,7 +197,8 @@ pub(crate) fn exporter(conversion: &mut Conversion, part: SourceSection<'_>, to:
     to.keys().put("compression", Yaml::word("none"));
     if let Some(producer) = part.below("producer") {
         conversion.put_text(producer, "compression", to.keys(), "compression");
-        if let Some(bytes) = conversion.plain(producer, "max_message_bytes") {
+        if let Some(bytes) = conversion.plain(producer, "max_message_bytes").and_then(|text| text.parse::<u64>().ok()) {
+            let bytes = bytes.min(config::KafkaLimits::MESSAGE_BYTES_MAX);
             to.keys().at(&["limits"]).put("message", Yaml::word(format!("{bytes}B")));
         }
     }

@@ -3,6 +3,7 @@
 use model::destination::DestinationClass;
 use model::drop_rule::DropRule;
 use std::time::Duration;
+use store::quarantine::Causes;
 use telemetry::problems::{Finding, Kind, Observations, Unit};
 use telemetry::{Condition, DestinationState, DestinationStatus, LogStatus, QUARANTINE, StatusSnapshot};
 
@@ -14,6 +15,8 @@ const CORE_DOWN_AFTER_MS: u64 = 60_000;
 const BEHIND_AFTER: Duration = Duration::from_secs(30);
 /// The backlog of a restart or a hand-over is old, but is normally delivered within this time.
 const CATCHING_UP: Duration = Duration::from_secs(10);
+/// New items of the quarantine are counted within this time.
+const COUNTING: Duration = Duration::from_secs(4);
 /// A WAL is at risk if it will refuse records within this time.
 const FULL_SOON_S: f64 = 600.0;
 
@@ -27,7 +30,6 @@ pub(super) fn observe(snapshot: &StatusSnapshot, now_ms: u64, observed: &mut Obs
             observed.findings.extend(of_destination(destination, waiting, now_ms));
         }
     }
-    observed.findings.extend(of_quarantine(snapshot));
 }
 
 fn of_wal(log: &LogStatus, snapshot: &StatusSnapshot) -> Option<Finding> {
@@ -169,26 +171,29 @@ fn lag(to: &DestinationStatus) -> Option<Finding> {
     Some(Finding::new(Kind::DestinationBehind, to.info.label(), text, remedy).after(CATCHING_UP))
 }
 
-fn of_quarantine(snapshot: &StatusSnapshot) -> Option<Finding> {
-    if snapshot.in_quarantine == 0 {
-        return None;
+/// Adds one finding for each destination and reason.
+pub(super) fn observe_quarantine(snapshot: &StatusSnapshot, causes: Causes, observed: &mut Observations) {
+    const REPLAY: &str = "Fix the cause and run `gateway wal quarantine replay --all-nodes`, or purge the records.";
+    const PURGE: &str = "Look at them with `gateway wal quarantine list`, and then purge them.";
+    if causes.is_empty() {
+        let finding = Finding::new(Kind::RecordsQuarantined, "the quarantine", "it has not been counted yet", REPLAY);
+        observed.add(finding.costing(snapshot.in_quarantine, Unit::RecordsWaiting).after(COUNTING));
     }
-    let rejections = snapshot.backends().flat_map(|to| to.condition.rejections.values().map(move |it| (to, it)));
-    let (subject, text) = match rejections.max_by_key(|(_, rejection)| rejection.at_ms) {
-        Some((to, newest)) => {
-            // The backend's text may be long, and is cut.
-            let (quoted, advice) = crate::summary::split_advice(&newest.text);
-            (to.info.label(), format!("it has rejected records{}{advice}: {quoted}", from(&newest.from)))
-        }
-        None => (
-            "the quarantine".to_owned(),
-            "it has records that a backend has rejected, or unreadable messages".to_owned(),
-        ),
-    };
 
-    let remedy = "Fix the cause and run `gateway wal quarantine replay`, or purge the records.";
-    let finding = Finding::new(Kind::RecordsQuarantined, subject, text, remedy);
-    Some(finding.costing(snapshot.in_quarantine, Unit::RecordsWaiting))
+    for ((name, reason), (records, since_ns)) in causes {
+        let to = snapshot.backends().find(|to| to.info.label() == name);
+        let (text, remedy) = match to.and_then(|to| to.condition.rejections.get(&reason)) {
+            Some(newest) => {
+                // The backend's text may be long, and is cut.
+                let (quoted, advice) = crate::summary::split_advice(&newest.text);
+                (format!("it has rejected records{}{advice}: {quoted}", from(&newest.from)), REPLAY)
+            }
+            None if name.starts_with("receive.") => (format!("it has got unreadable messages ({reason})"), PURGE),
+            None => (format!("it has rejected records ({reason})"), REPLAY),
+        };
+        let finding = Finding::new(Kind::RecordsQuarantined, &name, text, remedy).caused_by(format!("{name} {reason}"));
+        observed.add(finding.since(since_ns / 1_000_000).costing(records, Unit::RecordsWaiting));
+    }
 }
 
 fn from(source: &str) -> String {

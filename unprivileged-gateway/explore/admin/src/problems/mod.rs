@@ -56,6 +56,11 @@ pub(super) fn update(app: &App, snapshot: &StatusSnapshot, max_age: Duration) {
     let mut observed = Observations::default();
     last.counters.note_increases(&parts.telemetry, snapshot);
     delivery::observe(snapshot, now.unix_ms, &mut observed);
+    if snapshot.in_quarantine > 0
+        && let Ok((store, _)) = parts.wal.store()
+    {
+        delivery::observe_quarantine(snapshot, store.quarantine().causes(), &mut observed);
+    }
     // The problem `clock_unset` already says why records wait.
     if parts.wal.store().is_ok_and(|(store, _)| store.unset_clock().is_waiting()) {
         observed.findings.retain(|finding| finding.kind != telemetry::problems::Kind::DestinationBehind);
@@ -70,6 +75,7 @@ pub(super) fn update(app: &App, snapshot: &StatusSnapshot, max_age: Duration) {
     parts.cluster.observe(&mut observed);
     parts.orphans.observe(&mut observed);
     parts.telemetry.fleet().observe(now, &mut observed);
+    app.silence.observe(&mut observed);
 
     parts.telemetry.problems().update(&parts.node.name, observed, &|section| config.asks_for(section), now);
 }

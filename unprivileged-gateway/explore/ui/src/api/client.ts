@@ -43,7 +43,7 @@ export function address(path: string, query: Query = {}): string {
 export async function getJson<T>(path: string, query: Query = {}, signal?: AbortSignal, isSaved = true): Promise<T> {
   const url = address(path, query);
   // A request that only asks what is held reads no records, and the local view is not shown before its response.
-  const isSearch = /^(search|usage)\//.test(path) && !query['held'];
+  const isSearch = /^(search\/|usage\/|why$)/.test(path) && !query['held'];
   const timeout_ms = (isSearch ? SEARCH_TIMEOUT_MS : QUERY_TIMEOUT_MS) + Number(query['wait_ms'] ?? 0);
   const response = (await (saved?.answers[keyOf(url)] ?? fetchJson(url, {}, timeout_ms, signal))) as T;
   signal?.throwIfAborted();

@@ -62,6 +62,7 @@ export type KubernetesSnapshot = {
   /** How long records have been waiting for pods on which a rule depends. It is omitted if none wait. */
   waiting_for_pods_ms?: number | null;
 } & ({ state: 'off' } | { state: 'connecting' } | { state: 'reachable' } | { state: 'unreachable'; why: string });
+export type LossCause = 'truncated' | 'given_up' | 'unreadable' | 'vanished';
 /** The states of a node, in order of increasing urgency. */
 export type NodeState = 'ok' | 'behind' | 'silent' | 'failing';
 /** A pod or process, which links records to CPU profiles. */
@@ -78,6 +79,28 @@ export type TraceState =
   /** The decisions of that time are not on this node. */
   | 'unknown';
 
+export interface Activity {
+  /**
+   * The seconds since the last record of a pod that no longer runs, and of a workload that has no running
+   * pod.
+   */
+  gone_pod_idle_s: number | null;
+  gone_workload_idle_s: number | null;
+  /** Both are empty for the source as a whole. */
+  namespace: string;
+  /** The records since the member's start. */
+  records: number;
+  /** The key of the source in the configuration. */
+  section: string;
+  service: string;
+  signal: SignalName;
+  /** How long the subject has existed before its first record. */
+  unused_for_s: number;
+}
+/** What a member has received from each source, and from each service of a source. */
+export interface ActivityResponse {
+  subjects: Activity[];
+}
 /** The gateway's addresses, as a user would type them. A listener that is off is absent. */
 export interface Addresses {
   /** The full URL of the push API, including the path. */
@@ -1247,6 +1270,8 @@ export interface FiguresPeriod {
 export interface FileReport {
   /** Some of the open files, those with the most unread bytes first. */
   files: OpenFile[];
+  /** The losses of the last day. */
+  lost?: LostText[];
   sets: FileSet[];
   skipped: SkippedPaths[];
 }
@@ -1255,6 +1280,18 @@ export interface OpenFile {
   path: string;
   set: string;
   unread_bytes: number;
+}
+/** The files that the probe has stopped following for one cause, although they may have had unread text. */
+export interface LostText {
+  /** The part of the text whose size is known. */
+  bytes: number;
+  cause: LossCause;
+  files: number;
+  /** When the first file was last seen, and when the last loss was noticed, in Unix seconds. */
+  from_s: number;
+  /** The paths of the latest files, newest first. */
+  paths: string[];
+  until_s: number;
 }
 /** A named group of files: `pods`, `docker`, or one `--files NAME`. */
 export interface FileSet {
@@ -1657,6 +1694,8 @@ export interface ProblemsResponse {
   omitted: number;
   /** The problems, most urgent first. */
   problems: Problem[];
+  /** The nodes that are expected, and whose problems are not known yet. */
+  unheard: string[];
 }
 /** The processes of one service, container and pod. */
 export interface ProcessGroup {
@@ -1756,6 +1795,8 @@ export interface ProfileSearch {
 }
 export interface PurgeResponse {
   destinations: PurgedItems[];
+  /** The nodes that were asked, if there is a `scope`. */
+  nodes: NodeAnswer[];
   /** Whether the items were deleted, and not only listed. */
   purged: boolean;
 }
@@ -1810,11 +1851,15 @@ export interface QuarantineItemResponse {
 }
 export interface QuarantineReplayResponse {
   destinations: DestinationReplay[];
+  /** The nodes that were asked, if there is a `scope`. */
+  nodes: NodeAnswer[];
 }
 export interface QuarantineResponse {
   bytes: number;
   /** The items, newest first, with `text` and `labels` truncated to 1 KiB. */
   items: QuarantineItem[];
+  /** The nodes that were asked, if there is a `scope`. */
+  nodes: NodeAnswer[];
   records: number;
   /** The number of items in the whole quarantine, to which `bytes` and `records` also refer. */
   total: number;
@@ -2596,4 +2641,91 @@ export interface WalStatsResponse {
   pid: number | null;
   /** The problems of a stopped gateway's directory. A running gateway omits this field. */
   problems?: string[];
+}
+/** The records that have come from one source since the node's start. */
+export interface WhyArrival {
+  /** The records that each rule has dropped, if it has done so within the time range. */
+  dropped: { [k: string]: number };
+  idle_ms: number;
+  signal: SignalName;
+  source: string;
+  stored: number;
+}
+/** What one destination has done with the stored records of one signal. */
+export interface WhyDestination {
+  /** Why records wait, if the destination fails. */
+  error: string;
+  /** The records of all senders that each limit has dropped since the node's start. */
+  given_up: { [k: string]: number };
+  /** The records that each rule of `hold_back` has held. */
+  held_back: { [k: string]: number };
+  is_gateway: boolean;
+  name: string;
+  /** The records from before the destination existed, or while it had `intake: false`. */
+  not_taken: number;
+  /** The records of the quarantined items that name the sender, and the backend's newest text. */
+  rejected: number;
+  rejection: string;
+  /** The records that were left to tail sampling. */
+  sampled: number;
+  sent: number;
+  signal: SignalName;
+  /** The records that its `where` does not select. */
+  unselected: number;
+  waiting: number;
+}
+/** What one node knows. */
+export interface WhyFacts {
+  arrivals: WhyArrival[];
+  destinations: WhyDestination[];
+  /** The containers and targets that this node should read. */
+  inputs: WhyInput[];
+  /** Whether it has the list of pods from Kubernetes. */
+  knows_pods: boolean;
+  /** Whether there were too many senders to count all of them. */
+  lacks_arrivals: boolean;
+  pods: WhyPod[];
+  problems: Problem[];
+  stored: WhyStored;
+}
+export interface WhyInput {
+  /** Such as `the container web`. */
+  name: string;
+  /** What to do. It is empty if the input is read. */
+  remedy: string;
+  /** What happens to it, phrased to follow its name. */
+  state: string;
+}
+export interface WhyPod {
+  name: string;
+  namespace: string;
+  node: string;
+  /** The phase, or `deleted`. */
+  phase: string;
+}
+/** The log records and spans of the time range that are on the disk. */
+export interface WhyStored {
+  /** Whether there may be more, because the search has run out of time or met damage. */
+  is_cut: boolean;
+  /** Those that the node has received itself, and those that it has got from another gateway. */
+  received: number;
+  relayed: number;
+}
+export interface WhyResponse {
+  /**
+   * The kind of the conclusion: `not_found`, `not_read`, `problem`, `nothing_received`, `dropped`,
+   * `no_destination`, `unselected`, `held_back`, `sampled`, `waiting`, `rejected`, `given_up`, `sent` or
+   * `unknown`.
+   */
+  cause: string;
+  /** The most likely cause of a missing record, and the remedy. */
+  conclusion: string;
+  nodes: NodeAnswer[];
+  /** One line for each step on the way to the destinations. */
+  steps: WhyStep[];
+}
+export interface WhyStep {
+  /** `found`, `read`, `problem`, `received`, `dropped`, `stored`, or a destination as `KIND/NAME`. */
+  step: string;
+  text: string;
 }

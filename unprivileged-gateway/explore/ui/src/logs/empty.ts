@@ -1,7 +1,9 @@
 // The messages of a list of log lines that is empty.
-import { h } from '../dom/element';
+import { type Query, getJson } from '../api/client';
+import type { WhyResponse } from '../api/types';
+import { fill, h } from '../dom/element';
 import * as format from '../dom/format';
-import { link } from '../dom/parts';
+import { keyValues, link, withCode } from '../dom/parts';
 
 export const noLines = (): HTMLElement =>
   h(
@@ -24,3 +26,23 @@ export const noMatch = (held_ms: number, clear: () => void): HTMLElement =>
         ' keeps delivered lines on disk for longer.',
       ),
   );
+
+/** Says what has become of the lines of the pod or the service in `query`. It is null if that names neither. */
+export function whyEmpty({ namespace, pod, service, from_ms }: Query, signal: AbortSignal): HTMLElement | null {
+  if (!pod && !service) return null;
+  const el = h('div.empty', { 'data-testid': 'why', 'aria-live': 'polite' });
+  const show = ({ steps, conclusion, nodes }: WhyResponse) => {
+    const absent = nodes.filter((node) => node.error !== null).map((node) => node.name);
+    fill(
+      el,
+      h('p', withCode(conclusion)),
+      keyValues(steps.map(({ step, text }) => [format.shown(step), withCode(text)])),
+      absent.length > 0 && h('p.dim', `No response from ${format.shown(absent.join(', '))}.`),
+    );
+  };
+  getJson<WhyResponse>('why', { namespace, from_ms, ...(pod ? { pod } : { service }) }, signal, false).then(
+    show,
+    (error: unknown) => fill(el, h('p.dim', `The cause is not known: ${format.shown(String(error))}`)),
+  );
+  return el;
+}

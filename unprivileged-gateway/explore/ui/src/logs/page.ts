@@ -26,7 +26,7 @@ import { Sources } from '../search/sources';
 import { SearchStatus, heldSince, shadeOf } from '../search/status';
 import { isUserActive } from '../user_activity';
 import { originOf, searchAround } from './around';
-import { noLines, noMatch } from './empty';
+import { noLines, noMatch, whyEmpty } from './empty';
 import { Facets, emptyChoice, type Choice } from './facets';
 import { countLines, type Counts } from './counts';
 import { FoundLines } from './found';
@@ -343,7 +343,8 @@ class LogsPage {
     if (this.#list.lines.length) return;
     if (this.#sources.archive) return this.#list.showMessage(noMatch(0, () => this.#clear()));
     const unheld_ms = held_ms > this.#bounds().from_ms ? held_ms : 0;
-    this.#list.showMessage(held_ms < Infinity ? noMatch(unheld_ms, () => this.#clear()) : noLines());
+    const why = whyEmpty({ ...this.#query(), ...this.#bounds() }, this.#signal);
+    this.#list.showMessage([held_ms < Infinity ? noMatch(unheld_ms, () => this.#clear()) : noLines(), why]);
   }
 
   async #search(): Promise<void> {

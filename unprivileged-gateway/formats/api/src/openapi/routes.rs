@@ -61,6 +61,14 @@ fn gateway(api: &mut Document) {
     api.route("GET /api/v1/problems", "Lists what is not collected or delivered, on all nodes.")
         .parameters::<ProblemsParameters>()
         .json::<ProblemsResponse>();
+    api.route("GET /api/v1/why", "Says what has become of the records of a pod, service, file, target or trace.")
+        .parameters::<WhyParameters>()
+        .json::<WhyResponse>();
+    api.route("GET /api/v1/search/why", "Internal: returns what a node knows about such records.")
+        .parameters::<WhyParameters>()
+        .json::<WhyFacts>();
+    api.route("GET /api/v1/search/activity", "Internal: returns what a member's listeners have received.")
+        .json::<ActivityResponse>();
     api.route("GET /api/v1/status/node", "Internal: returns a node's part of the status of all nodes.")
         .json::<NodeHealth>();
     api.route("GET /api/v1/events", "Streams the status every second, and new traces and log lines.")

@@ -34,6 +34,23 @@ parameters!(
         pub scope: Option<Scope>,
     }
 
+    pub struct WhyParameters {
+        /// Considers only this namespace.
+        pub namespace: String,
+        /// The name of a pod. Exactly one of `pod`, `service`, `file`, `target` and `trace_id` is required.
+        pub pod: String,
+        /// The name of a service.
+        pub service: String,
+        /// The absolute path of a log file.
+        pub file: String,
+        /// The address, the URL or the pod of a scrape target.
+        pub target: String,
+        /// The ID of a trace.
+        pub trace_id: String,
+        /// The start of the time range, in Unix milliseconds. The default is 15 minutes ago, and none for a trace.
+        pub from_ms: Option<u64>,
+    }
+
     pub struct HistoryParameters {
         /// The length of the history. The default and maximum is 900.
         pub window_s: Option<u64>,
@@ -240,6 +257,8 @@ parameters!(
         pub limit: Option<usize>,
         /// Selects items with a lower ID.
         pub before: Option<u64>,
+        /// `cluster` includes the other members, the collector pods and the edges. The default is `node`.
+        pub scope: Option<Scope>,
     }
 
     pub struct QuarantineSelection {
@@ -247,6 +266,8 @@ parameters!(
         pub destination: String,
         /// Selects one item.
         pub id: Option<u64>,
+        /// `cluster` includes the other members, the collector pods and the edges. The default is `node`.
+        pub scope: Option<Scope>,
     }
 
     pub struct PurgeParameters {

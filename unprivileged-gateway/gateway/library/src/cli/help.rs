@@ -9,7 +9,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Explore the data", &["services", "logs", "traces", "metrics", "profile"]),
     ("Send less", &["usage", "sampling", "release"]),
     ("Write a configuration", &["check", "diff", "test", "parse", "relabel", "config", "convert"]),
-    ("Operate", &["problems", "top", "targets", "wal", "cluster", "leave", "edges", "join", "support"]),
+    ("Operate", &["problems", "why", "top", "targets", "wal", "cluster", "leave", "edges", "join", "support"]),
     ("Install", &[]),
 ];
 

@@ -18,6 +18,7 @@ mod times;
 pub mod usage;
 mod verbs;
 mod wal;
+pub mod why;
 
 pub use arguments::{ClusterCommand, Format, LogFormat, ParseRequest, RefreshOptions, ScopeArgs, ShownTargets};
 pub use convert::ConvertRequest;
@@ -80,6 +81,10 @@ pub enum Invocation {
     Targets {
         request: Request,
         shown: ShownTargets,
+    },
+    Why {
+        request: Request,
+        args: why::Why,
     },
     Problems {
         request: Request,
@@ -214,6 +219,7 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocation, cla
         CliCommand::Problems(args) => {
             Invocation::Problems { request: request(args.config), scope: args.scope, format: args.format.format }
         }
+        CliCommand::Why(args) => Invocation::Why { request: request(args.config), args: args.query },
         CliCommand::Targets(args) => Invocation::Targets { request: request(args.config), shown: args.shown },
         CliCommand::Services(args) => {
             Invocation::Query { request: request(args.config), query: Query::Services(args.query) }

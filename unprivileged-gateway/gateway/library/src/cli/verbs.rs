@@ -5,7 +5,7 @@ use super::arguments::{
     RunArgs, ShowArgs, SupportArgs, TargetsArgs, TestArgs, TopArgs, WalArgs,
 };
 use super::query::{self, FormatArgs, QueryArgs};
-use super::{convert, edges, release, sampling, usage};
+use super::{convert, edges, release, sampling, usage, why};
 use clap::{Parser, Subcommand};
 use std::path::PathBuf;
 
@@ -97,8 +97,13 @@ pub(super) enum CliCommand {
     Relabel(RelabelArgs),
     /// List everything that should be collected or delivered and is not, on all nodes.
     ///
-    /// The exit code is 0 if the list is empty, and 1 otherwise.
+    /// The exit code is 0 if the list is empty, and 1 otherwise. It is 69 if the list is empty, but a node has not been
+    /// heard from within 40 s.
     Problems(ProblemsArgs),
+    /// Say what has become of the records of one pod, service, file, target or trace.
+    ///
+    /// It prints one line for each step from the source to the destinations, and then the cause and the remedy.
+    Why(QueryArgs<why::Why>),
     /// List the scrape targets of all nodes and their errors.
     Targets(TargetsArgs),
     /// Show live ingestion rates, delivery rates and backlogs.

@@ -102,6 +102,9 @@ pub enum QuarantineCommand {
         /// Output format.
         #[arg(long, value_name = "FORMAT", env = "BULKHEAD_FORMAT", hide_env_values = true, default_value = "text")]
         format: Format,
+        /// Also list those on the other members of the cluster, on the collector pods, and on their edges.
+        #[arg(long, env = "BULKHEAD_ALL_NODES", hide_env_values = true)]
+        all_nodes: bool,
     },
     /// Show one quarantined item with its labels, reason and payload.
     Show {
@@ -125,6 +128,9 @@ pub enum QuarantineCommand {
         /// Replay only the item with this ID, as shown by `list`.
         #[arg(long, value_name = "ID", env = "BULKHEAD_ID", hide_env_values = true)]
         id: Option<u64>,
+        /// Also do it on the other members of the cluster, on the collector pods, and on their edges.
+        #[arg(long, env = "BULKHEAD_ALL_NODES", hide_env_values = true, conflicts_with = "id")]
+        all_nodes: bool,
     },
     /// Delete quarantined items permanently; without --yes, only show what would be deleted.
     Purge {
@@ -134,6 +140,9 @@ pub enum QuarantineCommand {
         /// Delete only the item with this ID, as shown by `list`.
         #[arg(long, value_name = "ID", env = "BULKHEAD_ID", hide_env_values = true)]
         id: Option<u64>,
+        /// Also do it on the other members of the cluster, on the collector pods, and on their edges.
+        #[arg(long, env = "BULKHEAD_ALL_NODES", hide_env_values = true, conflicts_with = "id")]
+        all_nodes: bool,
         /// Confirm the deletion.
         #[arg(long, env = "BULKHEAD_YES", hide_env_values = true)]
         yes: bool,

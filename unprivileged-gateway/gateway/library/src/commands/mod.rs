@@ -29,3 +29,4 @@ pub mod test;
 pub mod text;
 pub mod top;
 pub mod wal;
+pub mod why;

@@ -1,17 +1,21 @@
 //! `gateway problems`: prints the list of problems. `gateway top` and the support bundle print it in the same way.
 
 use crate::cli::{Exit, Format, ScopeArgs};
-use crate::commands::client::{Client, WithJson};
+use crate::commands::client::{Client, ClientError, WithJson};
 use crate::commands::text::{age, counted, print, printable, size, wrapped};
 use api::{Cost, Problem, ProblemList, ProblemsResponse};
 use config::Config;
 use std::io::{self, Write};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// It leaves time for a node that does not respond.
 const TIMEOUT: Duration = Duration::from_secs(20);
+/// A collector pod reports to a new gateway pod within this time.
+const WAIT_FOR_NODES: Duration = Duration::from_secs(40);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const UNHEARD_MAX: usize = 10;
 
-/// Exits with 1 unless the list is empty.
+/// Exits with 0 only if the list is empty and covers all nodes.
 pub fn run(
     config: &Config,
     scope: &ScopeArgs,
@@ -20,8 +24,7 @@ pub fn run(
     err: &mut dyn Write,
 ) -> io::Result<Exit> {
     let path = format!("problems?scope={}", scope.scope());
-    let response = match Client::new(config).and_then(|client| client.get::<WithJson<ProblemsResponse>>(&path, TIMEOUT))
-    {
+    let response = match Client::new(config).and_then(|client| known_problems(&client, &path)) {
         Ok(response) => response,
         Err(error) => return error.report(err),
     };
@@ -29,12 +32,34 @@ pub fn run(
     let width = terminal_size::terminal_size_of(io::stdout()).map_or(0, |(width, _)| usize::from(width.0));
     let width = if width == 0 { usize::MAX } else { width };
     print(&response, format, |body, out| write!(out, "{}", with_details(body, width)), out)?;
-    Ok(if response.body.list.is_empty() { Exit::Success } else { Exit::Failed })
+    Ok(match &response.body {
+        body if !body.list.is_empty() => Exit::Failed,
+        body if !body.unheard.is_empty() => Exit::Unavailable,
+        _ => Exit::Success,
+    })
+}
+
+/// Asks again while the list may be empty only because a node has not been heard from.
+fn known_problems(client: &Client, path: &str) -> Result<WithJson<ProblemsResponse>, ClientError> {
+    let deadline = Instant::now() + WAIT_FOR_NODES;
+    loop {
+        let response: WithJson<ProblemsResponse> = client.get(path, TIMEOUT)?;
+        if response.body.unheard.is_empty() || !response.body.list.is_empty() || Instant::now() >= deadline {
+            return Ok(response);
+        }
+        std::thread::sleep(RETRY_INTERVAL);
+    }
 }
 
 /// Returns the list with each problem's examples and remedy on lines of their own.
-pub(super) fn with_details(ProblemsResponse { now_ms, nodes, list }: &ProblemsResponse, width: usize) -> String {
-    let mut text = headline(list, *nodes, width);
+pub(super) fn with_details(
+    ProblemsResponse { now_ms, nodes, unheard, list }: &ProblemsResponse,
+    width: usize,
+) -> String {
+    let mut text = if unheard.is_empty() { String::new() } else { wrapped("", &not_heard_from(unheard), width) };
+    if unheard.is_empty() || !list.is_empty() {
+        text += &headline(list, *nodes, width);
+    }
     for problem in &list.problems {
         text += "\n";
         text += &wrapped("", &line(problem, *nodes, *now_ms), width);
@@ -69,6 +94,13 @@ fn headline(list: &ProblemList, nodes: u64, width: usize) -> String {
         text += &printable(&coverage.text, usize::MAX);
     }
     wrapped("", &format!("{text}."), width)
+}
+
+fn not_heard_from(nodes: &[String]) -> String {
+    let (named, others) = nodes.split_at(nodes.len().min(UNHEARD_MAX));
+    let others = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+    let named = printable(&named.join(", "), usize::MAX);
+    format!("Not all problems are known, because nothing has been heard from {named}{others}.")
 }
 
 fn omitted(list: &ProblemList) -> String {
@@ -123,6 +155,9 @@ mod tests {
   Allow it.
 The list has no room for 1 further problem.
 ";
-        assert_eq!(with_details(&ProblemsResponse { now_ms: 62_000, nodes: 5, list }, usize::MAX), expected);
+        assert_eq!(
+            with_details(&ProblemsResponse { now_ms: 62_000, nodes: 5, unheard: Vec::new(), list }, usize::MAX),
+            expected
+        );
     }
 }

@@ -15,7 +15,6 @@ use serde::{Deserialize, Serialize};
 /// This is below the default limit of a broker, and below that of Event Hubs.
 const MESSAGE_BYTES_DEFAULT: u64 = 1_000_000;
 const MESSAGE_BYTES_MIN: u64 = 4 << 10;
-const MESSAGE_BYTES_MAX: u64 = 16 << 20;
 /// Event Hubs accepts requests of 1,046,528 bytes, which include the names of the topic and the client.
 const EVENT_HUBS_MESSAGE_BYTES_MAX: u64 = 1_046_000;
 
@@ -117,6 +116,10 @@ pub struct KafkaLimits {
     pub message: u64,
 }
 
+impl KafkaLimits {
+    pub const MESSAGE_BYTES_MAX: u64 = 16 << 20;
+}
+
 impl Default for KafkaLimits {
     fn default() -> KafkaLimits {
         KafkaLimits { message: MESSAGE_BYTES_DEFAULT }
@@ -158,7 +161,7 @@ impl KafkaDestination {
         let at = join(path, "limits.message");
         checker.at_least(&at, self.limits.message, MESSAGE_BYTES_MIN);
         if self.cluster.event_hubs.is_none() {
-            if self.limits.message > MESSAGE_BYTES_MAX {
+            if self.limits.message > KafkaLimits::MESSAGE_BYTES_MAX {
                 checker.error(&at, format!("`{at}` is above the maximum"), "set it to 16MiB or less");
             }
             return;

@@ -39,6 +39,7 @@ pub(super) fn is_consequence(code: Code) -> bool {
             | Code::AllBrokersDown
             | Code::WaitingForCoordinator
             | Code::Fatal
+            | Code::UnknownPartition
             | Code::PurgeQueue
             | Code::PurgeInflight
     )
@@ -51,7 +52,12 @@ pub(super) fn classify(code: Code, text: String) -> Error {
         (Code::MessageSizeTooLarge | Code::MessageBatchTooLarge, _) => {
             Error::TooLarge(format!("{text}; lower `limits.message`, or raise the topic's `max.message.bytes`"))
         }
-        (Code::InvalidRecord | Code::InvalidTimestamp, _) => Error::Invalid(text),
+        (Code::InvalidRecord, _) => Error::Invalid(format!("{text}; check that the topic is not compacted")),
+        (Code::InvalidTimestamp, _) => Error::Invalid(text),
+        // A listener with SASL ignores a client that has no credential.
+        (Code::MessageTimedOut | Code::OperationTimedOut, _) => {
+            Error::Unavailable(format!("{text}; check that `tls` and the credential are what this port requires"))
+        }
         _ => Error::Unavailable(text),
     }
 }

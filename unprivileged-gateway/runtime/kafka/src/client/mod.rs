@@ -24,7 +24,8 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(4);
 /// Between two attempts, a check serves the requests for tokens and learns of errors.
 const CHECK_ATTEMPT: Duration = Duration::from_secs(1);
 
-/// Asks the brokers about topics, and whether the offsets of `group` may be read. It creates and joins nothing.
+/// Asks the brokers about topics, and whether the offsets of `group` may be read. It creates and joins nothing. A
+/// regular expression has no state, but must match some topic.
 pub async fn check(access: KafkaAccess, topics: Vec<String>, group: Option<String>) -> Result<Vec<TopicState>, Error> {
     let (sender, receiver) = tokio::sync::oneshot::channel();
     // The thread is not awaited, because the client can take long to close.
@@ -53,9 +54,10 @@ impl CheckClient {
     }
 
     fn check(&self, topics: &[String]) -> Result<Vec<TopicState>, Error> {
-        self.retry(|| self.consumer.fetch_metadata(topics.first().map(String::as_str), CHECK_ATTEMPT))?;
-        let states: Vec<TopicState> = topics
-            .iter()
+        let names = || topics.iter().map(String::as_str).filter(|topic| !topic.starts_with('^'));
+        self.retry(|| self.consumer.fetch_metadata(names().next(), CHECK_ATTEMPT))?;
+        monitor::expect_matches(&self.consumer, self.consumer.context(), topics)?;
+        let states: Vec<TopicState> = names()
             .map(|topic| monitor::topic_state(&self.consumer, self.consumer.context(), topic))
             .collect::<Result<_, _>>()?;
 

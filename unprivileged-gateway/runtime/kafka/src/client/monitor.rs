@@ -5,6 +5,7 @@
 use super::context::Context;
 use super::offsets::{self, TIMEOUT};
 use crate::{Error, Health, Lag, TopicState};
+use model::pattern::{Budget, Search};
 use rdkafka::Offset;
 use rdkafka::consumer::{BaseConsumer, Consumer as _, ConsumerContext};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
@@ -58,12 +59,37 @@ pub(super) fn health<C: ConsumerContext>(client: &BaseConsumer<C>, context: &Con
         }
     }
 
-    match lags(client, topics) {
+    // Listing all topics is costly, and a member that has partitions has found some.
+    if health.errors.is_empty() && client.assignment().is_ok_and(|assigned| assigned.count() == 0) {
+        health.errors.extend(expect_matches(client, context, topics).err());
+    }
+    match lags(client) {
         Ok(lags) => health.lags = lags,
         Err(error) if health.errors.is_empty() => health.errors.push(explain(context, &error, None)),
         Err(_) => {}
     }
     health
+}
+
+/// Fails if one of the regular expressions among `topics` matches no topic.
+pub(super) fn expect_matches<C: ConsumerContext>(
+    client: &BaseConsumer<C>,
+    context: &Context,
+    topics: &[String],
+) -> Result<(), Error> {
+    let expressions = Vec::from_iter(topics.iter().filter(|topic| topic.starts_with('^')));
+    if expressions.is_empty() {
+        return Ok(());
+    }
+
+    let metadata = client.fetch_metadata(None, TIMEOUT).map_err(|error| explain(context, &error, None))?;
+    for expression in expressions {
+        let search = Search::new(expression, &mut Budget::default()).map_err(super::errors::setup)?;
+        if !metadata.topics().iter().any(|topic| search.is_match(topic.name().as_bytes())) {
+            return Err(Error::Refused(format!("`{expression}` matches no topic that this user may read; correct it")));
+        }
+    }
+    Ok(())
 }
 
 fn explain(context: &Context, error: &KafkaError, topic: Option<&str>) -> Error {
@@ -84,13 +110,9 @@ pub(super) fn topic_state<C: ConsumerContext>(
     Ok(TopicState { name: topic.to_owned(), partitions })
 }
 
-fn lags<C: ConsumerContext>(client: &BaseConsumer<C>, topics: &[String]) -> KafkaResult<Vec<Lag>> {
+fn lags<C: ConsumerContext>(client: &BaseConsumer<C>) -> KafkaResult<Vec<Lag>> {
     let assigned = client.assignment()?;
     if assigned.count() == 0 {
-        // Nothing else would show that the brokers of a regular expression cannot be reached.
-        if topics.iter().all(|topic| topic.starts_with('^')) {
-            client.fetch_metadata(None, TIMEOUT)?;
-        }
         return Ok(Vec::new());
     }
 

@@ -102,6 +102,7 @@ kinds! {
     TargetDown = "target_down", "Target down", WAITING, General;
     ScrapesMissed = "scrapes_missed", "Scrapes missed", WAITING, Own("ScrapesMissed");
     MetricsIncomplete = "metrics_incomplete", "Metrics incomplete", WAITING, General;
+    SourceSilent = "source_silent", "Source silent", WAITING, General;
     StageFailing = "stage_failing", "Stage failing", WAITING, Never;
     TenantsMerged = "tenants_merged", "Tenants merged", WAITING, Never;
     SenderRefused = "sender_refused", "Sender refused", WAITING, Never;

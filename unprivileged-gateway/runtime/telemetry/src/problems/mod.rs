@@ -14,6 +14,7 @@ mod events;
 mod finding;
 mod kind;
 mod merge;
+pub mod steady;
 #[cfg(test)]
 mod tests;
 

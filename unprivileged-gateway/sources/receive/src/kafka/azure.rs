@@ -1,6 +1,6 @@
 //! Reads the resource logs that Azure's diagnostic settings write to an event hub.
 //!
-//! A message is `{ "records": [ ... ] }`. Each record becomes a line with its JSON unchanged, so nothing of it is lost.
+//! A message is `{ "records": [ ... ] }`. Each record becomes a line with its whole JSON, so nothing of it is lost.
 //! Azure's services differ in the case of their names and the form of their times, so a member that cannot be read is
 //! treated as absent.
 
@@ -47,6 +47,23 @@ pub(super) fn header(record: &str, received_at: u64) -> Header<'_> {
     visitor.header
 }
 
+/// Reads the times that begin with their month, such as `1/10/2027 5:14:50 AM`. They are in UTC.
+fn american_time_ns(text: &str) -> Option<u64> {
+    const FORMATS: [&str; 2] = ["%m/%d/%Y %H:%M:%S%.f", "%m/%d/%Y %I:%M:%S%.f %p"];
+    // This spares the usual form the cost of two errors.
+    if !text.contains('/') {
+        return None;
+    }
+    let text = text.trim_end_matches("+00:00").trim_end();
+    let time = FORMATS.iter().find_map(|format| jiff::civil::DateTime::strptime(format, text).ok())?;
+    jiff::tz::Offset::UTC.to_timestamp(time).ok()?.as_nanosecond().try_into().ok()
+}
+
+/// Removes the line breaks and the indentation of a record. JSON has no raw line break within a string.
+pub(super) fn on_one_line(record: &str) -> Cow<'_, str> {
+    if record.contains('\n') { record.lines().map(str::trim_ascii).collect() } else { record.into() }
+}
+
 struct HeaderVisitor<'a> {
     header: Header<'a>,
     received_at: u64,
@@ -64,8 +81,9 @@ impl<'a> HeaderVisitor<'a> {
             self.header.level = logs::level::of_value(text().as_bytes());
         } else if is("time") || self.header.time_ns.is_none() && (is("timestamp") || is("timeGenerated")) {
             let utc = TimeZone::UTC;
-            let written = time::in_field(text().as_bytes());
-            let time_ns = written.and_then(|it| it.resolve(Some(&utc), &utc, Reference::of_receipt(self.received_at)));
+            let time_ns = american_time_ns(&text()).or_else(|| {
+                time::in_field(text().as_bytes())?.resolve(Some(&utc), &utc, Reference::of_receipt(self.received_at))
+            });
             self.header.time_ns = time_ns.or(self.header.time_ns);
         }
     }

@@ -95,7 +95,7 @@ impl LineDecoder {
                 let azure::Header { time_ns: own_ns, level, category, resource } = azure::header(text, received_at);
                 grouping.add(
                     Fields { category, resource, ..fields.clone() },
-                    text.as_bytes(),
+                    azure::on_one_line(text).as_bytes(),
                     own_ns.or(time_ns),
                     level,
                 )?;

@@ -114,7 +114,7 @@ impl Component for KafkaSettings {
 pub async fn check(source: &KafkaSource) -> Result<String, kafka::Error> {
     let access = source.access();
     let address = access.address();
-    let topics = source.subscriptions().flat_map(|(_, topics)| topics).filter(|topic| !topic.starts_with('^'));
+    let topics = source.subscriptions().flat_map(|(_, topics)| topics);
     let states = kafka::check(access, topics.cloned().collect(), Some(source.group.clone())).await?;
 
     let mut text = format!("reached {address}");

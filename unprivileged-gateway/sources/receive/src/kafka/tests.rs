@@ -63,6 +63,15 @@ fn rules_see_the_key_of_a_message() {
 }
 
 #[test]
+fn azure_may_indent_a_record_and_begin_its_time_with_the_month() {
+    for time in ["01/10/2027 17:14:50", "1/10/2027 5:14:50 PM", "1/10/2027 5:14:50.000 PM +00:00"] {
+        let record = format!("{{\r\n  \"time\": \"{time}\"\n}}");
+        assert_eq!(super::azure::header(&record, NOW).time_ns, Some(1_799_601_290_000_000_000), "{time}");
+        assert_eq!(super::azure::on_one_line(&record), format!(r#"{{"time": "{time}"}}"#));
+    }
+}
+
+#[test]
 fn each_record_of_azure_is_a_line_with_its_own_time_category_and_resource() {
     let audit = r#"{"time":"2024-01-01T00:00:00.1234567Z","resourceId":"/S/A","category":"kube-audit","p":{"time":1}}"#;
     let other = r#"{"Level":"Warning","timeStamp":"2024-01-01T01:00:00+01:00","ResourceId":"/S/\u0042","Category":7}"#;

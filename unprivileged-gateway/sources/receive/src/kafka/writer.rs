@@ -197,7 +197,7 @@ impl Writer {
         self.intake.store().quarantine().store(&item).await.map_err(|refusal| refusal.message)?;
 
         self.telemetry().refused(SOURCE, self.signal, error.reason(), 1);
-        let remedy = "Check the source's `encoding` and the producer. `gateway wal quarantine` lists the messages.";
+        let remedy = "Check the producer and the source's `encoding`. A new `group` then reads the topic again.";
         let finding = Finding::new(Kind::MessagesInvalid, KafkaSource::section(&self.name), text, remedy);
         self.telemetry().problems().note(finding.costing(1, Unit::MessagesAffected), EVENT_LIFETIME);
         Ok(())

@@ -216,6 +216,7 @@ impl AppendAttempt<'_> {
             AppendResult::New(receipt) => {
                 self.count(receipt, frame.source, u64::from(frame.items) + u64::from(tally.dropped_total()), *len);
                 self.intake.count_processed(tally, Signal::Logs);
+                self.intake.count_sender_drops(frame, &tally.dropped);
             }
             AppendResult::Duplicate(receipt) => self.note_receipt(receipt),
             // The next connection begins at the stored position, with new records.

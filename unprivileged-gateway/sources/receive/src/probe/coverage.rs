@@ -4,6 +4,7 @@
 //! that it has skipped it.
 
 use super::files::pod_file_info;
+use api::WhyInput;
 use ipc::{PodContainers, directory_key};
 use logs::file::PodLogPath;
 use pods::PodIndex;
@@ -80,6 +81,23 @@ pub(super) fn observe(reported: &Reported, node: &str, pods: &PodIndex, stages: 
         }
     }
     observed.coverage.push(Counted::Containers.coverage(tally, false));
+}
+
+/// Says for each running container of a pod whether its log is read.
+pub(super) fn inputs(reported: &Reported, pod: &Pod, pods: &PodIndex, stages: &Stages) -> Vec<WhyInput> {
+    let input = |log: PodLogPath| {
+        let (state, remedy) = match (stages.relabel_file(&log, || pod_file_info(&log, pods)), reported.outcome(&log)) {
+            (Some(Err(rule)), _) => (format!("is dropped by `{rule}`"), "change that rule"),
+            (_, Outcome::Read) => ("is read".to_owned(), ""),
+            (_, Outcome::Excluded) => ("is excluded".to_owned(), "change the selection in `logs.pods`"),
+            (_, Outcome::Explained) => ("is not read".to_owned(), "`gateway problems` has the cause"),
+            (_, Outcome::Unexplained) => {
+                ("has no log file that the probe has found".to_owned(), "look in the node's /var/log/pods")
+            }
+        };
+        WhyInput { name: format!("the container {}", log.container), state, remedy: remedy.to_owned() }
+    };
+    logs_of_running_containers(pod).into_iter().map(input).collect()
 }
 
 fn logs_of_running_containers(pod: &Pod) -> Vec<PodLogPath> {

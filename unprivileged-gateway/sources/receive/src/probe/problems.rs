@@ -1,7 +1,7 @@
 //! Reports what the probe does not collect, from its connection and from its report of the log files.
 
 use api::ProbeResponse;
-use ipc::SkippedPaths;
+use ipc::{LossCause, LostText, SkippedPaths};
 use model::file_roots::{DOCKER, PODS};
 use std::time::Duration;
 use telemetry::problems::{EVENT_LIFETIME, Finding, Kind, LOSS_LIFETIME, Observations, Unit, sentence};
@@ -51,6 +51,7 @@ pub(super) fn observe(probe: &ProbeResponse, sources: &[String], telemetry: &Tel
         }
     }
     observed.findings.extend(report.skipped.iter().map(skipped));
+    observed.findings.extend(report.lost.iter().map(lost));
 
     let unread_bytes = probe.status.as_ref().map_or(0, |status| status.log.unread + status.log.unread_deleted);
     if unread_bytes > UNREAD_BYTES_MAX {
@@ -97,6 +98,42 @@ fn skipped(paths: &SkippedPaths) -> Finding {
     let finding = Finding::new(kind, first, &paths.text, sentence(&paths.remedy));
     let finding = finding.caused_by(format!("{} in {}", paths.reason, paths.set)).among(paths.count, others);
     finding.costing(paths.bytes, Unit::BytesUnread).after(delay)
+}
+
+fn lost(loss: &LostText) -> Finding {
+    let (why, remedy) = match loss.cause {
+        LossCause::Vanished => (
+            "it was deleted or overwritten while the probe did not have it open",
+            "Keep the probe running, or keep more rotated files, as with the kubelet's `containerLogMaxFiles`.",
+        ),
+        LossCause::Truncated => {
+            ("it was truncated while it was being written", "Rotate it by renaming, or copy it before truncating it.")
+        }
+        LossCause::GivenUp => (
+            "it was deleted while reading was behind, and the node needed its resources",
+            "Keep the gateway running and its WAL below its limit, or rotate log files later.",
+        ),
+        LossCause::Unreadable => ("it was deleted while its reads failed", "Check the disk."),
+    };
+    let time = |seconds: u64| jiff::Timestamp::from_second(seconds.cast_signed()).unwrap_or_default();
+    let text = format!("its last lines may be lost, because {why} ({} to {})", time(loss.from_s), time(loss.until_s));
+
+    let Some((first, others)) = loss.paths.split_first() else {
+        return Finding::new(Kind::ProbeDataLost, "log files", text, remedy);
+    };
+    let finding = Finding::new(Kind::ProbeDataLost, first, text, remedy).caused_by(why).among(loss.files, others);
+    finding.costing(loss.bytes, Unit::BytesLost).since(loss.from_s.saturating_mul(1_000))
+}
+
+/// Returns by how much the probe's losses have grown, in bytes. Each file adds one, so that an alert fires for it.
+pub(super) fn growth_of_losses(earlier: &[LostText], now: &[LostText]) -> u64 {
+    let amount = |loss: &LostText| loss.bytes.saturating_add(loss.files);
+    let mut growth: u64 = 0;
+    for loss in now {
+        let before = earlier.iter().find(|it| it.cause == loss.cause && it.files <= loss.files);
+        growth = growth.saturating_add(amount(loss).saturating_sub(before.map_or(0, amount)));
+    }
+    growth
 }
 
 /// Counts and lists a fault that has cost text of a log file.

@@ -368,7 +368,6 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
         match closed.reason.as_str() {
             ipc::DAMAGED => note_file_fault(&self.context.telemetry, &file.path, FileFault::Damaged),
             ipc::UNREADABLE => note_file_fault(&self.context.telemetry, &file.path, FileFault::Unreadable),
-            ipc::DROPPED => note_loss(&self.context.telemetry, &file.path, "deleted files", 0),
             _ => {}
         }
 

@@ -5,7 +5,7 @@ use super::coverage::{self, Reported};
 use super::problems;
 use crate::listener::ConnectionNumbers;
 use api::{CpuRate, ProbeHello, ProbeRates, ProbeResponse};
-use ipc::{FileReport, Hello, PodContainers, Status};
+use ipc::{FileReport, Hello, LostText, PodContainers, Status};
 use model::file_roots::PODS;
 use model::hex;
 use parking_lot::Mutex;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use store::Intake;
 use telemetry::problems::Observations;
-use telemetry::{LastError, Telemetry, unix_ms};
+use telemetry::{LastError, ProbeGap, Telemetry, unix_ms};
 
 /// The number of status messages over which rates are computed. The probe sends one per second.
 const RATE_WINDOW: usize = 10;
@@ -49,6 +49,8 @@ struct ConnectionStatus {
     /// The last report of the connected probe, and apart from it the containers, which the API does not show.
     files: Option<FileReport>,
     containers: Option<PodContainers>,
+    /// The losses that have been counted. They outlast a connection, as they do in the probe.
+    losses: Vec<LostText>,
     /// When the probe has last shown that it works. It is `None` while the gateway does not read from it.
     heard_at: Option<Instant>,
     /// The sets of files that the configuration names.
@@ -138,6 +140,8 @@ impl ProbeState {
         }
         if let Some(mut report) = status.files.take() {
             state.containers = report.containers.take();
+            self.0.telemetry.probe().gap(ProbeGap::LogBytes, problems::growth_of_losses(&state.losses, &report.lost));
+            state.losses.clone_from(&report.lost);
             state.files = Some(report);
         }
         if let Some(hello) = &state.hello {
@@ -220,6 +224,21 @@ impl ProbeState {
         {
             coverage::observe(&reported, kubernetes_node, &pods, &intake.stages(), observed);
         }
+    }
+
+    /// Says whether the logs of a pod of this node are read.
+    pub fn inputs_of(&self, pod: &pods::object::Pod) -> Vec<api::WhyInput> {
+        let state = self.0.state.lock();
+        let pod_logs = state.pod_logs.clone().filter(|_| state.sources.iter().any(|source| source == PODS));
+        let reported =
+            state.containers.as_ref().filter(|_| state.connected).map_or_else(Reported::nothing, Reported::new);
+        drop(state);
+
+        let Some(PodLogs { pods, intake }) = pod_logs else {
+            let [name, state, remedy] = ["the pod's log", "is not collected", "set `logs.pods`"].map(str::to_owned);
+            return vec![api::WhyInput { name, state, remedy }];
+        };
+        coverage::inputs(&reported, pod, &pods, &intake.stages())
     }
 }
 

@@ -84,12 +84,15 @@ pub struct ScheduledScrape {
     pub took: OnceLock<Duration>,
     /// The warning about the skipped samples of a successful scrape.
     pub warning: OnceLock<String>,
+    /// The samples of a valid response, and those that the job keeps.
+    pub samples: OnceLock<(u32, u32)>,
 }
 
 impl ScheduledScrape {
     fn new(watched: Arc<ActiveTarget>, at_ms: i64) -> ScheduledScrape {
         let timeout = watched.target.timeout;
-        ScheduledScrape { watched, at_ms, timeout, since: None, took: OnceLock::new(), warning: OnceLock::new() }
+        let (took, warning, samples) = Default::default();
+        ScheduledScrape { watched, at_ms, timeout, since: None, took, warning, samples }
     }
 }
 
@@ -370,14 +373,15 @@ fn record_result(
         }
     };
 
-    let down_since_ms =
-        if error.is_some() { Some(scrape.watched.last().down_since_ms.unwrap_or(begun_ms)) } else { None };
+    let LastScrape { down_since_ms, samples, .. } = scrape.watched.last();
+    let down_since_ms = error.is_some().then(|| down_since_ms.unwrap_or(begun_ms));
     scrape.watched.set_last(LastScrape {
         begun_ms: Some(begun_ms),
         took: scrape.took.get().copied().unwrap_or(took),
         down_since_ms,
         error,
         warning: scrape.warning.get().map(|text| text.as_str().into()),
+        samples: scrape.samples.get().map_or(samples, |&(scraped, kept)| samples.next(scraped, kept, begun_ms)),
         ..LastScrape::default()
     });
 }

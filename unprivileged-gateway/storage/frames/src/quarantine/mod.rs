@@ -9,7 +9,7 @@ mod summary;
 pub use item_format::ItemFormat;
 pub use markers::Markers;
 pub use rmp_serde::encode::Error as EncodeError;
-pub use summary::Summary;
+pub use summary::{Causes, Summary};
 
 use model::envelope::{self, FrameKind, IntakeMetadata};
 use serde::{Deserialize, Serialize};

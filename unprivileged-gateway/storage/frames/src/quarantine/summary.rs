@@ -8,7 +8,7 @@
 //! later frame that resolves items or renames their destination. All items below the *operator's cursor* are resolved.
 
 use super::{Markers, frames, frames_between, open, quarantine_start};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use wal::Frame;
 use wal::inspect::LogView;
@@ -17,8 +17,11 @@ use wal::inspect::LogView;
 const ITEMS_MAX: u64 = 1_024;
 const BYTES_MAX: u64 = 1 << 20;
 
+/// The number of records and the time of the oldest item in Unix nanoseconds, by destination and reason.
+pub type Causes = BTreeMap<(String, String), (u64, u64)>;
+
 /// Totals of consecutive items.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Count {
     /// The sequence number of the first item.
     from: u64,
@@ -27,13 +30,17 @@ pub struct Count {
     pub records: u64,
     /// The size of the rejected data, without headers.
     pub bytes: u64,
+    pub causes: Causes,
 }
 
 impl Count {
-    fn add(&mut self, other: Count) {
+    fn add(&mut self, other: &Count) {
         self.pieces += other.pieces;
         self.records += other.records;
         self.bytes += other.bytes;
+        for (cause, &(records, at)) in &other.causes {
+            self.causes.entry(cause.clone()).or_insert((0, at)).0 += records;
+        }
     }
 }
 
@@ -94,7 +101,7 @@ impl Summary {
     pub fn total(&self) -> Count {
         let mut total = Count::default();
         for count in &self.counts {
-            total.add(*count);
+            total.add(count);
         }
         total
     }
@@ -107,7 +114,7 @@ impl Summary {
         }
         let one = self.count_item(frame);
         match self.counts.back_mut().filter(|last| last.pieces < ITEMS_MAX && last.bytes < BYTES_MAX) {
-            Some(last) => last.add(one),
+            Some(last) => last.add(&one),
             None => self.counts.push_back(one),
         }
     }
@@ -121,8 +128,9 @@ impl Summary {
         }
 
         let header = self.markers.renamed(frame.seq, header);
-        self.destinations.insert(header.destination);
-        Count { pieces: 1, records: header.items, bytes: bytes.len() as u64, ..nothing }
+        self.destinations.insert(header.destination.clone());
+        let causes = [((header.destination, header.reason), (header.items, header.at))].into();
+        Count { pieces: 1, records: header.items, bytes: bytes.len() as u64, causes, ..nothing }
     }
 
     /// Removes the items below the operator's cursor from the totals.
@@ -136,7 +144,7 @@ impl Summary {
         if self.counts.front().is_some_and(|first| first.from < start) {
             let mut rest = Count { from: start, ..Count::default() };
             for frame in frames_between(view, start, end) {
-                rest.add(self.count_item(&frame?));
+                rest.add(&self.count_item(&frame?));
             }
             self.counts[0] = rest;
         }

@@ -15,5 +15,6 @@ mod sender;
 pub mod stacks;
 mod wait;
 
+pub use names::deployment;
 pub use sender::{PodFinder, Sender};
 pub use wait::Attributor;

@@ -214,7 +214,7 @@ pub(super) fn app(pod: &Pod) -> Option<&str> {
 }
 
 /// Returns the name of a pod's Deployment. Its ReplicaSet is named `DEPLOYMENT-HASH`.
-fn deployment(pod: &Pod) -> Option<&str> {
+pub fn deployment(pod: &Pod) -> Option<&str> {
     let (kind, name) = pod.controller.as_ref()?;
     if kind != "ReplicaSet" {
         return None;

@@ -18,6 +18,7 @@ use crate::derived::spans::SpanRequest;
 use crate::incoming::unavailable;
 use crate::intake_pace::OVERLOADED;
 use crate::process::{ProcessedFrame, Stages, refusal_by_rules};
+use crate::sender_counts::count_drops;
 use crate::{AppendResult, Derived, Receipt, Releases, SignalLog, Store};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -119,6 +120,7 @@ impl Intake {
             return Err(refusal);
         }
         let spans = self.derived.spans.of_received(incoming, &processed, &stages);
+        let received = incoming;
         let incoming = processed.modified.as_ref().unwrap_or(incoming);
         let original = if processed.modified.is_none() { original } else { None };
 
@@ -127,10 +129,10 @@ impl Intake {
         // A frame without records is still stored if it advances the position of its source.
         let has_content = !processed.is_all_dropped || incoming.origin.is_some();
         if !has_content {
-            return self.append_only_derived(incoming, &processed, contribution, spans, signal_log);
+            return self.append_only_derived(received, &processed, contribution, spans, signal_log);
         }
         let Some(signal_log) = signal_log else {
-            return self.append_only_derived(incoming, &processed, contribution, spans, None);
+            return self.append_only_derived(received, &processed, contribution, spans, None);
         };
 
         let passed = crate::hiding::passed_on_receipt(incoming, &stages);
@@ -143,8 +145,8 @@ impl Intake {
 
         // Any other result is a repeat, or will be sent again, and must not be counted twice.
         if let AppendResult::New(_) = appended {
-            crate::usage::count(incoming, self.store.telemetry().usage());
-            self.count_intake(&processed.tally, incoming);
+            crate::usage::count(incoming, self.store.telemetry());
+            self.count_intake(received, &processed);
         }
         Ok(appended)
     }
@@ -152,17 +154,19 @@ impl Intake {
     /// Stores what the records add to derived metrics, if they are all dropped or their signal has no WAL.
     fn append_only_derived(
         &self,
-        incoming: &IncomingFrame,
+        received: &IncomingFrame,
         processed: &ProcessedFrame,
         contribution: Contribution<'_>,
         spans: Option<SpanRequest>,
         signal_log: Option<&SignalLog>,
     ) -> Result<AppendResult, Refusal> {
+        let incoming = processed.modified.as_ref().unwrap_or(received);
         let rule = if spans.is_some() { ONLY_SPAN_METRICS } else { ONLY_MEASURED };
         let appended = self.derived.contribute_alone(contribution, spans, signal_log, incoming.source)?;
-        self.count_intake(&processed.tally, incoming);
+        self.count_intake(received, processed);
         if !processed.is_all_dropped && incoming.items > 0 {
             self.store.telemetry().processed(incoming.signal, rule, incoming.items.into());
+            self.count_sender_drops(incoming, &[(rule.into(), incoming.items)]);
         }
         Ok(appended)
     }
@@ -253,8 +257,11 @@ impl Intake {
         self.counts_spans(Signal::Traces) || !self.stages.load().pipeline.rules().is_empty()
     }
 
-    fn count_intake(&self, tally: &Tally, incoming: &IncomingFrame) {
-        self.count_processed(tally, incoming.signal);
+    fn count_intake(&self, received: &IncomingFrame, processed: &ProcessedFrame) {
+        let incoming = processed.modified.as_ref().unwrap_or(received);
+        self.count_processed(&processed.tally, incoming.signal);
+        let kept = (!processed.is_all_dropped).then_some(incoming);
+        count_drops(received, kept, &processed.tally.dropped, self.store.telemetry().senders());
         if incoming.intake_meta.lacks_pod() {
             self.store.telemetry().parse_failed(
                 "kubernetes",
@@ -271,6 +278,11 @@ impl Intake {
     /// Counts what the rules did to the records of a frame. Call it after the append.
     pub fn count_processed(&self, tally: &Tally, signal: Signal) {
         crate::process::count(tally, signal, self.store.telemetry());
+    }
+
+    /// Attributes dropped records to the sender of `frame`, which need not have any records itself.
+    pub fn count_sender_drops(&self, frame: &IncomingFrame, dropped: &[(Arc<str>, u32)]) {
+        count_drops(frame, None, dropped, self.store.telemetry().senders());
     }
 
     /// Appends the metrics of the stages that are due, or with `is_last` all that have changed. Calls must not overlap,

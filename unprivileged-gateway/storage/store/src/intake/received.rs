@@ -25,6 +25,9 @@ use telemetry::source::Source;
 /// The label of records that have no other, because Loki rejects a stream without labels. Loki uses this value itself.
 const UNKNOWN_SERVICE: (&str, &str) = ("service_name", "unknown_service");
 
+/// The number of records that each stage has dropped.
+type Drops = Vec<(Arc<str>, u32)>;
+
 /// The records of one request, or of one read from a socket.
 pub struct ReceivedLogs {
     stages: Arc<Stages>,
@@ -32,6 +35,8 @@ pub struct ReceivedLogs {
     intake_meta: IntakeMetadata,
     frames: VecDeque<IncomingFrame>,
     tally: Tally,
+    /// What the stages have dropped of each stream, with a frame without records that names the stream.
+    drops: Vec<(IncomingFrame, Drops)>,
     /// The number of records that were added, including those that were dropped.
     records: u32,
     /// The receipt of the last append. If that frame is refused, so is the next one, which preserves their order.
@@ -52,7 +57,8 @@ impl ReceivedLogs {
         intake_meta: IntakeMetadata,
     ) -> ReceivedLogs {
         let records = tally.dropped_total();
-        ReceivedLogs { stages, source, intake_meta, frames: VecDeque::new(), tally, records, last_receipt: None }
+        let (frames, drops) = Default::default();
+        ReceivedLogs { stages, source, intake_meta, frames, tally, drops, records, last_receipt: None }
     }
 
     /// Returns the frames and what the stages have done, without storing anything.
@@ -79,6 +85,7 @@ impl ReceivedLogs {
         let source = FileSource { frame, has_fields: true, known: &labels, ..FileSource::default() };
         let rules = self.stages.pipeline.for_file(source);
 
+        let dropped_before = self.tally.dropped.clone();
         let mut body = Vec::new();
         let mut items = 0;
         let mut timeline = Timeline::default();
@@ -101,6 +108,10 @@ impl ReceivedLogs {
         }
 
         let labels = rules.labels_over(&labels);
+        if self.tally.dropped != dropped_before {
+            self.drops
+                .push((self.frame(labels.clone(), Vec::new(), 0), increase(&dropped_before, &self.tally.dropped)));
+        }
         self.push_frame(labels, vec![body.into()], items);
     }
 
@@ -114,16 +125,19 @@ impl ReceivedLogs {
         self.push_frame(labels, parts, items);
     }
 
-    fn push_frame(&mut self, mut labels: Pairs, body: Vec<Bytes>, items: u32) {
-        if items == 0 {
-            return;
+    fn push_frame(&mut self, labels: Pairs, body: Vec<Bytes>, items: u32) {
+        if items > 0 {
+            self.frames.push_back(self.frame(labels, body, items));
         }
+    }
+
+    fn frame(&self, mut labels: Pairs, body: Vec<Bytes>, items: u32) -> IncomingFrame {
         if labels.iter().all(|(_, value)| value.is_empty()) {
             labels.push((UNKNOWN_SERVICE.0.to_owned(), UNKNOWN_SERVICE.1.to_owned()));
         }
         let file = Some(FileRef { labels, ..FileRef::default() });
         let hidden = Some(self.stages.pipeline.mark().to_vec());
-        self.frames.push_back(IncomingFrame {
+        IncomingFrame {
             signal: Signal::Logs,
             kind: FrameKind::LogRecords,
             items,
@@ -131,7 +145,7 @@ impl ReceivedLogs {
             body,
             source: self.source,
             origin: None,
-        });
+        }
     }
 
     /// Counts records that the source itself has dropped by a rule of the operator, like those that a stage drops.
@@ -174,6 +188,9 @@ impl ReceivedLogs {
             self.last_receipt = Some(receipt);
         }
         intake.count_processed(&self.tally.take(), Signal::Logs);
+        for (stream, dropped) in self.drops.drain(..) {
+            intake.count_sender_drops(&stream, &dropped);
+        }
         Ok(self.last_receipt)
     }
 
@@ -184,6 +201,12 @@ impl ReceivedLogs {
             None => Ok(()),
         }
     }
+}
+
+/// Returns the records that each stage has dropped between two states of a tally, which only appends stages.
+fn increase(before: &[(Arc<str>, u32)], after: &[(Arc<str>, u32)]) -> Drops {
+    let before = before.iter().map(|(_, records)| *records).chain(std::iter::repeat(0));
+    after.iter().zip(before).map(|((stage, records), earlier)| (stage.clone(), records - earlier)).collect()
 }
 
 /// Whether a time in the text of a record is the record's time in whole seconds or milliseconds. The precise one is

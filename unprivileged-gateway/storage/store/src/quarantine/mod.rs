@@ -16,7 +16,7 @@ mod shrink;
 #[cfg(test)]
 mod tests;
 
-pub use frames::quarantine::{Header, ItemFormat, Markers, Summary, open, quarantine_start};
+pub use frames::quarantine::{Causes, Header, ItemFormat, Markers, Summary, open, quarantine_start};
 pub use frames::quarantine::{SET_ASIDE, TENANT_FAILED, TOO_MANY_TENANTS, UNACCOUNTED};
 pub use purge::preview_purge;
 pub use resolve::{Resolver, Selection, StoredItem, unresolved};
@@ -167,6 +167,8 @@ struct Inner {
     log: wal::Log,
     summary: Mutex<Summary>,
     resolved: Mutex<ResolvedCount>,
+    /// A copy from the summary, which is locked while the disk is read.
+    causes: Mutex<Causes>,
     /// This gateway's `node.name`.
     node: String,
     /// What the current stages hide. The destinations restart when it changes, so their items have passed it.
@@ -200,6 +202,7 @@ impl QuarantineLog {
             log,
             summary: Mutex::default(),
             resolved: Mutex::default(),
+            causes: Mutex::default(),
             node: node.to_owned(),
             hidden: Mutex::default(),
             resolving: Mutex::default(),
@@ -400,6 +403,15 @@ impl QuarantineLog {
         let waiting = self.0.log.waiting(&id).items;
         let resolved = *self.0.resolved.lock();
         if resolved.cursor_seq == self.cursor_seq() { waiting.saturating_sub(resolved.records) } else { waiting }
+    }
+
+    /// Returns why the items of the last count were rejected. It does not wait for the disk.
+    pub fn causes(&self) -> Causes {
+        let mut causes = self.0.causes.lock();
+        if let Some(summary) = self.0.summary.try_lock() {
+            *causes = summary.total().causes;
+        }
+        causes.clone()
     }
 
     /// Returns the position of the operator's cursor, before which all items are resolved.

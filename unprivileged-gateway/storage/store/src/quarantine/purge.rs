@@ -28,7 +28,7 @@ impl Totals {
             records,
             bytes,
         };
-        PurgeResponse { purged, destinations: self.0.into_iter().map(row).collect() }
+        PurgeResponse { purged, destinations: self.0.into_iter().map(row).collect(), nodes: Vec::new() }
     }
 }
 

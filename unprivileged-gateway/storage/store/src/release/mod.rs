@@ -16,11 +16,13 @@ pub(crate) mod past;
 pub mod sampling;
 pub(crate) mod search;
 mod target;
+mod trail;
 
 pub use crate::recipient::{Recipient, forwarded, is_copy};
 pub use archived::{ArchivedCopy, ArchivedRelease};
 pub use past::{AppliedRules, PastRules, Timeline};
 pub use process::release::{Selection, trace_id};
+pub use trail::Trail;
 
 use crate::Store;
 use api::{NodeAnswer, ReleaseResponse};

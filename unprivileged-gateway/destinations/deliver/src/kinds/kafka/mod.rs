@@ -27,6 +27,8 @@ use model::signal::Signal;
 use net::http::SetupError;
 use retry::{Failure, Meaning, Order};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use store::quarantine::ItemFormat;
 use tokio::sync::RwLock;
 use xxhash_rust::xxh3::xxh3_64;
@@ -74,7 +76,14 @@ impl Destination for KafkaDestination {
         let producer = kafka::producer(self.access(), options).map_err(|error| failed(error.to_string()))?;
         let value_bytes = message_bytes(self) - Outgoing::OVERHEAD_BYTES;
         let layout = Layout { kind, encoding: self.encoding, keys, value_bytes };
-        Ok(Arc::new(Topic { access: self.access(), name: topic, layout, producer, turn: RwLock::default() }))
+        Ok(Arc::new(Topic {
+            access: self.access(),
+            name: topic,
+            layout,
+            producer,
+            turn: RwLock::default(),
+            has_responded: false.into(),
+        }))
     }
 
     fn replay(&self, context: EncoderContext<'_>) -> Result<Replay, SetupError> {
@@ -94,6 +103,8 @@ struct Topic {
     producer: Box<dyn Producer>,
     /// A request holds it for writing if its messages must share their batch with no others.
     turn: RwLock<()>,
+    /// Whether the last messages were stored.
+    has_responded: AtomicBool,
 }
 
 impl Topic {
@@ -122,6 +133,12 @@ impl Topic {
                 return (Response::failure(Failure::TooLarge, "the request has too many messages"), 0);
             }
             Err(Unfit::Record { bytes }) => {
+                // The delivery loop takes a rejection for a sign that the backend works.
+                if !self.has_responded.load(Relaxed)
+                    && let Err(error) = kafka::check(self.access.clone(), vec![self.name.clone()], None).await
+                {
+                    return (response_to(error), 0);
+                }
                 let (size, topic) = (print_size(bytes as u64), &self.name);
                 let text = format!(
                     "a record of {size} does not fit into a message of the topic {topic}; raise `limits.message` and \
@@ -132,17 +149,9 @@ impl Topic {
         };
 
         let bytes = messages.iter().map(|message| message.value.len() as u64).sum();
-        let response = match self.producer.send(messages).await {
-            Ok(()) => Response::stored(),
-            Err(kafka::Error::Invalid(text)) => invalid("invalid", &text),
-            Err(kafka::Error::TooLarge(text)) => Response::failure(Failure::TooLarge, &text),
-            Err(kafka::Error::Refused(text)) => Response::failure(Failure::Refused, &text),
-            Err(kafka::Error::Unavailable(text)) => Response::failure(Failure::Unavailable, &text),
-            Err(error @ (kafka::Error::Setup(_) | kafka::Error::NotBuiltIn)) => {
-                Response::failure(Failure::Unreachable, &error.to_string())
-            }
-        };
-        (response, bytes)
+        let sent = self.producer.send(messages).await;
+        self.has_responded.store(sent.is_ok(), Relaxed);
+        (sent.map_or_else(response_to, |()| Response::stored()), bytes)
     }
 
     async fn ask_broker(&self) -> Result<Checked, CheckError> {
@@ -152,10 +161,22 @@ impl Topic {
 
         let (topic, address) = (&self.name, self.access.address());
         match states[..] {
-            [TopicState { partitions: Some(_), .. }] => Ok(Checked::Reached(format!("the topic {topic} at {address}"))),
+            [TopicState { partitions: Some(_), .. }] => Ok(Checked::Found(format!("{address} has the topic {topic}"))),
             _ => Err(refused(format!(
                 "{address} has no topic {topic}; create it, unless the broker does so at the first message"
             ))),
+        }
+    }
+}
+
+fn response_to(error: kafka::Error) -> Response {
+    match error {
+        kafka::Error::Invalid(text) => invalid("invalid", &text),
+        kafka::Error::TooLarge(text) => Response::failure(Failure::TooLarge, &text),
+        kafka::Error::Refused(text) => Response::failure(Failure::Refused, &text),
+        kafka::Error::Unavailable(text) => Response::failure(Failure::Unavailable, &text),
+        kafka::Error::Setup(_) | kafka::Error::NotBuiltIn => {
+            Response::failure(Failure::Unreachable, &error.to_string())
         }
     }
 }

@@ -200,7 +200,8 @@ fn fetch<T: DeserializeOwned + Default>(
                 }
                 let unknown = listing.selection.service.as_ref().and_then(|name| unknown_service(client, name));
                 let help = unknown.unwrap_or_else(|| "use `--since all` to search all stored records".into());
-                return Err(Failure::Other(format!("no records match; {help}")));
+                let why = listing.pod.as_ref().map(|pod| format!(", or ask `gateway why --pod {pod}`"));
+                return Err(Failure::Other(format!("no records match; {help}{}", why.unwrap_or_default())));
             }
         }
     }

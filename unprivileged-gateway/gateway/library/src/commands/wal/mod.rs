@@ -14,11 +14,12 @@ mod tests;
 
 use crate::cli::{Exit, QuarantineCommand, WalCommand};
 use crate::commands::client::{Client, ClientError, WithJson, encode};
+use crate::commands::missing_nodes::print_missing;
 use crate::commands::text::print;
 use crate::streams;
 use api::{
-    QuarantineItemResponse, QuarantineReplayResponse, QuarantineResponse, ReplayResponse, StorageInfo, VerifyResponse,
-    WalStatsResponse,
+    NodeAnswer, QuarantineItemResponse, QuarantineReplayResponse, QuarantineResponse, ReplayResponse, StorageInfo,
+    VerifyResponse, WalStatsResponse,
 };
 use config::{Config, Loaded};
 use model::visible::Escaping;
@@ -36,6 +37,7 @@ use wal::{DestinationId, QUARANTINE};
 
 /// The maximum number of rows of `wal quarantine list`, which is also the API's limit.
 const ROWS_MAX: usize = 1_000;
+const ALL_NODES: &str = "scope=cluster";
 /// Timeout for reading the counters or a page of an export.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for reading every record of a large backlog.
@@ -135,9 +137,10 @@ fn perform(loaded: &Loaded, command: &WalCommand, out: &mut dyn Write, err: &mut
         WalCommand::Replay { destination, since, until, signal } => {
             replay(&source, destination, *since, *until, signal.as_deref(), out)?
         }
-        WalCommand::Quarantine(QuarantineCommand::List { format }) => {
-            print(&source.quarantine(&loaded.config, ROWS_MAX)?, *format, output::quarantine, out)?;
-            Exit::Success
+        WalCommand::Quarantine(QuarantineCommand::List { format, all_nodes }) => {
+            let response = source.quarantine(&loaded.config, *all_nodes)?;
+            print(&response, *format, output::quarantine, out)?;
+            report_missing(&response.body.nodes, err)?
         }
         WalCommand::Quarantine(QuarantineCommand::Show { id }) => {
             output::quarantine_item(&source.quarantine_item(&loaded.config, *id)?, out)?;
@@ -146,11 +149,11 @@ fn perform(loaded: &Loaded, command: &WalCommand, out: &mut dyn Write, err: &mut
         WalCommand::Quarantine(QuarantineCommand::Export { output }) => {
             export::quarantine(&source, &loaded.config, output.as_deref(), out, err)?
         }
-        WalCommand::Quarantine(QuarantineCommand::Replay { destination, id }) => {
-            replay_quarantine(&source, &selection(destination.as_deref(), *id), out)?
+        WalCommand::Quarantine(QuarantineCommand::Replay { destination, id, all_nodes }) => {
+            replay_quarantine(&source, &selection(destination.as_deref(), *id), *all_nodes, out)?
         }
-        WalCommand::Quarantine(QuarantineCommand::Purge { destination, id, yes }) => {
-            purge::purge(&source, &loaded.config, &selection(destination.as_deref(), *id), *yes, out)?
+        WalCommand::Quarantine(QuarantineCommand::Purge { destination, id, all_nodes, yes }) => {
+            purge::purge(&source, &loaded.config, &selection(destination.as_deref(), *id), *all_nodes, *yes, out)?
         }
     };
     if let Source::Directory(inspection) = &source
@@ -196,17 +199,30 @@ fn selection(destination: Option<&str>, id: Option<u64>) -> Selection {
     Selection { destination: parts.map(|(kind, name)| DestinationId::new(kind, name)), id }
 }
 
-fn selection_query(Selection { destination, id }: &Selection) -> String {
-    let destination = destination.as_ref().map(|name| format!("destination={}", encode(name.as_str())));
-    destination.into_iter().chain(id.map(|id| format!("id={id}"))).collect::<Vec<_>>().join("&")
+/// Names the nodes that have not responded, and fails if there are any.
+fn report_missing(nodes: &[NodeAnswer], out: &mut dyn Write) -> io::Result<Exit> {
+    print_missing(nodes, out)?;
+    Ok(if nodes.iter().any(|node| node.error.is_some()) { Exit::Failed } else { Exit::Success })
 }
 
-fn replay_quarantine(source: &Source, selection: &Selection, out: &mut dyn Write) -> CommandResult<Exit> {
+fn selection_query(Selection { destination, id }: &Selection, all_nodes: bool) -> String {
+    let destination = destination.as_ref().map(|name| format!("destination={}", encode(name.as_str())));
+    let parts = [destination, id.map(|id| format!("id={id}")), all_nodes.then(|| ALL_NODES.to_owned())];
+    Vec::from_iter(parts.into_iter().flatten()).join("&")
+}
+
+fn replay_quarantine(
+    source: &Source,
+    selection: &Selection,
+    all_nodes: bool,
+    out: &mut dyn Write,
+) -> CommandResult<Exit> {
     let response: QuarantineReplayResponse =
-        source.post(&format!("quarantine/replay?{}", selection_query(selection)))?;
+        source.post(&format!("quarantine/replay?{}", selection_query(selection, all_nodes)))?;
     output::replayed(&response, out)?;
+    let exit = report_missing(&response.nodes, out)?;
     let is_incomplete = response.destinations.iter().any(|row| row.refused > 0 || row.left > 0);
-    Ok(if is_incomplete { Exit::Failed } else { Exit::Success })
+    Ok(if is_incomplete { Exit::Failed } else { exit })
 }
 
 /// Where the WALs are read from.
@@ -294,14 +310,16 @@ impl Source {
         Ok(WithJson::new(VerifyResponse { ok, storage: storage_info(inspection), logs }))
     }
 
-    fn quarantine(&self, config: &Config, limit: usize) -> Result<WithJson<QuarantineResponse>, Failure> {
+    fn quarantine(&self, config: &Config, all_nodes: bool) -> Result<WithJson<QuarantineResponse>, Failure> {
         match self {
             Source::Gateway(client) => {
-                client.get(&format!("wal/quarantine?limit={limit}"), LONG_TIMEOUT).map_err(unavailable)
+                let scope = if all_nodes { ALL_NODES } else { "" };
+                client.get(&format!("wal/quarantine?limit={ROWS_MAX}&{scope}"), LONG_TIMEOUT).map_err(unavailable)
             }
+            Source::Directory(_) if all_nodes => Err(not_running()),
             Source::Directory(inspection) => {
                 let prepare = preparation(config, QUARANTINE)?;
-                let list = |view| log_json::quarantine_list(&view, &mut Summary::default(), limit, None, &prepare);
+                let list = |view| log_json::quarantine_list(&view, &mut Summary::default(), ROWS_MAX, None, &prepare);
                 let listed = quarantine_of(inspection)?.map(list).transpose().map_err(Failure::storage)?;
                 Ok(WithJson::new(listed.unwrap_or_default()))
             }
@@ -310,12 +328,7 @@ impl Source {
 
     /// Sends a request that needs a running gateway, because only that has destinations.
     fn post<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
-        let Source::Gateway(client) = self else {
-            let text =
-                "this command needs a running gateway, and none is using the storage directory; start it and retry"
-                    .to_owned();
-            return Err(Failure(Exit::Unavailable, text));
-        };
+        let Source::Gateway(client) = self else { return Err(not_running()) };
         client.post(&format!("wal/{path}"), LONG_TIMEOUT).map_err(|e| match e {
             ClientError::Refused { status: 404 | 409 | 503, message, .. } => Failure(Exit::Failed, message),
             e => unavailable(e),
@@ -347,6 +360,11 @@ fn preparation(config: &Config, log: &str) -> Result<impl Fn(&wal::Frame) -> io:
 
 fn unavailable(e: ClientError) -> Failure {
     Failure(Exit::Unavailable, e.to_string())
+}
+
+fn not_running() -> Failure {
+    let text = "this command needs a running gateway, and none is using the storage directory; start it and retry";
+    Failure(Exit::Unavailable, text.to_owned())
 }
 
 fn views(inspection: &Inspection) -> Result<Vec<LogView>, Failure> {

@@ -3,7 +3,7 @@
 //! A running gateway does this itself. Otherwise the command locks the storage directory and opens the quarantine.
 
 use super::forget::StoppedStorage;
-use super::{CommandResult, Failure, Source, quarantine_of, selection_query};
+use super::{CommandResult, Failure, Source, quarantine_of, report_missing, selection_query};
 use crate::cli::Exit;
 use crate::commands::text::{counted, printable, size};
 use api::PurgeResponse;
@@ -19,18 +19,18 @@ pub(super) fn purge(
     source: &Source,
     config: &Config,
     selection: &Selection,
+    all_nodes: bool,
     is_confirmed: bool,
     out: &mut dyn Write,
 ) -> CommandResult<Exit> {
     let response = match source {
-        Source::Gateway(_) => {
-            source.post(&format!("quarantine/purge?confirm={is_confirmed}&{}", selection_query(selection)))?
-        }
-        Source::Directory(inspection) => match quarantine_of(inspection)? {
+        Source::Directory(inspection) if !all_nodes => match quarantine_of(inspection)? {
             Some(_) if is_confirmed => purge_stopped(config, inspection, selection)?,
             Some(view) => preview_purge(&view, selection).map_err(Failure::storage)?,
             None => PurgeResponse::default(),
         },
+        _ => source
+            .post(&format!("quarantine/purge?confirm={is_confirmed}&{}", selection_query(selection, all_nodes)))?,
     };
     let verb = if is_confirmed { "deleted" } else { "would delete" };
     for row in &response.destinations {
@@ -38,13 +38,14 @@ pub(super) fn purge(
         let signal = printable(&row.signal, 16);
         writeln!(out, "{destination}: {verb} {} of {signal} ({})", counted(row.records, "record"), size(row.bytes))?;
     }
+    let exit = report_missing(&response.nodes, out)?;
     if response.destinations.is_empty() {
         writeln!(out, "no quarantined record matches")?;
     } else if !is_confirmed {
         writeln!(out, "Nothing was deleted. Repeat the command with --yes to delete these records permanently.")?;
         return Ok(Exit::Failed);
     }
-    Ok(Exit::Success)
+    Ok(exit)
 }
 
 fn purge_stopped(config: &Config, inspection: &Inspection, selection: &Selection) -> Result<PurgeResponse, Failure> {

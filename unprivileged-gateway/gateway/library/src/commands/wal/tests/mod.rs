@@ -174,7 +174,7 @@ fn forget_command(destination: &str) -> WalCommand {
 }
 
 fn list() -> WalCommand {
-    WalCommand::Quarantine(QuarantineCommand::List { format: Format::Json })
+    WalCommand::Quarantine(QuarantineCommand::List { format: Format::Json, all_nodes: false })
 }
 
 fn show(id: u64) -> WalCommand {
@@ -297,7 +297,9 @@ async fn quarantined_items_are_listed_newest_first_and_can_be_shown() {
         let lines = fixture.run(NEW, &export_quarantine()).lines();
         let back: LogsData = serde_json::from_value(lines[1]["payload"]["value"].clone()).unwrap();
         assert_eq!((back, &lines[0]["payload"]["value"]), (request(4), &"a line".into()));
-        let text = fixture.run(NEW, &WalCommand::Quarantine(QuarantineCommand::List { format: Format::Text })).out;
+        let text = fixture
+            .run(NEW, &WalCommand::Quarantine(QuarantineCommand::List { format: Format::Text, all_nodes: false }))
+            .out;
         assert!(text.contains("3 items, 4 records") && !text.contains('\u{7}'), "{text}");
     });
 }

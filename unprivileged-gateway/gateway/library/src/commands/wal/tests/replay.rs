@@ -9,7 +9,11 @@ use model::drop_rule::DropRule;
 use std::io::Write as _;
 
 fn replay(destination: Option<&str>, id: Option<u64>) -> WalCommand {
-    WalCommand::Quarantine(QuarantineCommand::Replay { destination: destination.map(str::to_owned), id })
+    WalCommand::Quarantine(QuarantineCommand::Replay {
+        destination: destination.map(str::to_owned),
+        id,
+        all_nodes: false,
+    })
 }
 
 /// Returns a `WriteRequest` with one series and one sample.
@@ -144,7 +148,12 @@ async fn replay_delivers_items_that_are_now_accepted_and_keeps_the_rest() {
 }
 
 fn purge(destination: Option<&str>, id: Option<u64>, yes: bool) -> WalCommand {
-    WalCommand::Quarantine(QuarantineCommand::Purge { destination: destination.map(str::to_owned), id, yes })
+    WalCommand::Quarantine(QuarantineCommand::Purge {
+        destination: destination.map(str::to_owned),
+        id,
+        yes,
+        all_nodes: false,
+    })
 }
 
 #[tokio::test(flavor = "multi_thread")]
