@@ -75,7 +75,8 @@
 - { says: "the gateway has no identity",
     values: { gateway: { config: { send: *azure }, extraEnv: [ { name: AZURE_TENANT_ID, value: a } ] } } }
 - { says: "the gateway has no identity for receive.kafka.a.azuread.workload_identity",
-    values: { gateway: { config: { receive: { kafka: { a: { event_hubs: { namespace: a }, azuread: { workload_identity: {} } } } } } } } }
+    values: { gateway: { config: { receive: { kafka: { a: { event_hubs: { namespace: a }, topics: { logs: [ a ] },
+      azuread: { workload_identity: {} } } } } } } } }
 - { says: "set prometheusUrl beside it",
     values: { gateway: { autoscaling: { backlog: { source: keda, triggerAuthentication: a } } } } }
 - { says: "/collector/service/name", values: { collector: { service: { name: Alloy } } } }

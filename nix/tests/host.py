@@ -24,7 +24,7 @@ PROGRAMS = {
     "rustc": "cargo rustc rustdoc",
     "rustfmt": "cargo-fmt rustfmt",
 }
-LIBRARIES = {"openssl": "openssl libssl libcrypto", "zstd": "libzstd"}
+LIBRARIES = {"openssl": "openssl libssl libcrypto", "zlib": "zlib", "zstd": "libzstd"}
 SHARED_DIRECTORIES = ["/lib", "/lib64", "/usr/include", "/usr/lib", "/usr/lib64"]
 
 

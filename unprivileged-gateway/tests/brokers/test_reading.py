@@ -148,7 +148,9 @@ def test_expired_offsets_are_a_problem(bin_dir: Path, directory: Path, kafka: Ka
         wait_equal("the lines", lambda: texts(backend), ["read", "kept"])
 
 
-def test_a_regular_expression_must_match_a_topic(bin_dir: Path, directory: Path, kafka: Kafka, backend: Backend) -> None:
+def test_a_regular_expression_must_match_a_topic(
+    bin_dir: Path, directory: Path, kafka: Kafka, backend: Backend
+) -> None:
     topic = kafka.topic()
     with reading(bin_dir, directory, kafka.broker.settings(**logs_from(f"^{topic[:-1]}.$")), backend) as gateway:
         assert gateway.command("check").returncode == 0

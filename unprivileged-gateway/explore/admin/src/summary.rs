@@ -178,7 +178,7 @@ fn with_separators(number: u64) -> String {
     out
 }
 
-fn counted(number: u64, what: &str) -> String {
+pub(crate) fn counted(number: u64, what: &str) -> String {
     format!("{} {what}{}", with_separators(number), if number == 1 { "" } else { "s" })
 }
 

@@ -110,7 +110,9 @@ impl Subjects {
                 return;
             }
             // Only the names of stored records have passed the stages that hide secrets.
-            let has_service = !is_unknown_pod && !sender.service.is_empty() && counts.stored > 0;
+            let has_service = !sender.service.is_empty() && counts.stored > 0;
+            // A namespace means that Kubernetes tells when the service is stopped on purpose.
+            let sender = Sender { namespace: if pod.is_some() { sender.namespace } else { "" }, ..sender };
             self.add(counts.signal, sender, pod, has_service, records, now_s);
         });
 
@@ -136,7 +138,7 @@ impl Subjects {
     ) {
         let Some(section) = section_of(sender.source) else { return };
         // A pod that logs less is no fault, but a service that stops sending may be one.
-        let is_listener = section.starts_with("receive.");
+        let is_listener = super::is_listener(&section);
         let whole = Key { signal, section, namespace: String::new(), service: String::new() };
         let of_service = Key { namespace: sender.namespace.into(), service: sender.service.into(), ..whole.clone() };
 
@@ -205,6 +207,15 @@ mod tests {
         (pod.meta.uid, pod.meta.key.namespace, pod.meta.key.name) = (name.into(), "shop".into(), name.into());
         pod.meta.labels.insert("pod-template-hash".into(), owner.rsplit('-').next().unwrap().into());
         Arc::new(pod)
+    }
+
+    #[test]
+    fn a_service_is_followed_outside_kubernetes_although_it_names_a_pod() {
+        let senders = Senders::default();
+        let sender = Sender { source: "otlp", namespace: "shop", pod: "cart-1", service: "cart", place: "" };
+        senders.add_stored(Signal::Logs, sender, 5, 1);
+        let all = Subjects::default().update(&senders, &PodIndex::default(), &ConfigStatus::default(), 10);
+        assert!(all.iter().any(|it| it.service == "cart" && it.namespace.is_empty() && it.records == 5), "{all:?}");
     }
 
     #[test]

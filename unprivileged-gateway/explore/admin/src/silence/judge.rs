@@ -105,12 +105,13 @@ fn finding(
         0.0 => format!("none have arrived for {}, after a steady {usual} a minute", age(lasted_s as f64)),
         now => format!("only {now} arrive in a minute, after a steady {usual}"),
     };
-    let remedy = if section.starts_with("receive.") {
+    let remedy = if super::is_listener(section) {
         "Check that the senders run, and that their endpoint, its Service and the network still lead here."
     } else {
         "Check that the programs run, and still write their logs to the same place."
     };
-    Finding::new(Kind::SourceSilent, subject, text, remedy).caused_by(section)
+    let cause = format!("{section} has {}", if decline.now_per_minute > 0.0 { "few" } else { "none" });
+    Finding::new(Kind::SourceSilent, subject, text, remedy).caused_by(cause)
 }
 
 #[cfg(test)]

@@ -27,8 +27,6 @@ use telemetry::problems::steady::SAMPLE_INTERVAL;
 use telemetry::problems::{Kind, Observations};
 
 pub(super) const PART_PATH: &str = "/api/v1/search/activity";
-/// While one of these is listed, it says why nothing arrives.
-const CAUSES: [Kind; 4] = [Kind::WalFull, Kind::WalClosed, Kind::ProbeDisconnected, Kind::ProbeStalled];
 
 pub(super) struct Silence {
     started: Instant,
@@ -47,10 +45,15 @@ impl Default for Silence {
 impl Silence {
     /// Call it after the other findings have been added.
     pub(super) fn observe(&self, observed: &mut Observations) {
-        if !observed.findings.iter().any(|finding| CAUSES.contains(&finding.kind)) {
-            for judge in [&self.own, &self.of_cluster] {
-                observed.findings.extend_from_slice(&judge.lock().findings);
-            }
+        // These problems already say why nothing arrives.
+        let has = |kinds: [Kind; 2]| observed.findings.iter().any(|finding| kinds.contains(&finding.kind));
+        let lacks_probe = has([Kind::ProbeDisconnected, Kind::ProbeStalled]);
+        if has([Kind::WalFull, Kind::WalClosed]) {
+            return;
+        }
+        for judge in [&self.own, &self.of_cluster] {
+            let findings = judge.lock().findings.clone().into_iter();
+            observed.findings.extend(findings.filter(|it| !lacks_probe || is_listener(&it.problem.cause)));
         }
     }
 }
@@ -77,7 +80,11 @@ pub(super) async fn watch(app: Arc<App>) {
 }
 
 fn is_shared(subject: &Activity) -> bool {
-    subject.section.starts_with("receive.")
+    is_listener(&subject.section)
+}
+
+fn is_listener(section: &str) -> bool {
+    section.starts_with("receive.")
 }
 
 async fn activity(app: &Arc<App>) -> Result<Vec<Activity>, ApiError> {

@@ -4,14 +4,17 @@
 //! rules, and otherwise the earliest step.
 
 use super::question::{Question, Subject};
-use crate::summary::age;
+use crate::summary::{age, counted};
 use api::{
     NodeAnswer, Problem, WhyArrival, WhyDestination, WhyFacts, WhyInput, WhyPod, WhyResponse, WhyStep, WhyStored,
 };
+use model::signal::Signal;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of lines of one step.
 const LINES_MAX: usize = 10;
+/// The conclusion says that a sender has sent nothing for this long.
+const IDLE_NOTED_MS: u64 = 30_000;
 
 /// The facts of all nodes. Those that belong to one node have its name.
 #[derive(Default)]
@@ -24,8 +27,8 @@ struct Sum {
     lacks_arrivals: bool,
     stored: WhyStored,
     destinations: Vec<WhyDestination>,
-    /// The nodes that have not responded.
-    absent: Vec<String>,
+    /// A node that has not responded, and why.
+    absent: Option<(String, String)>,
 }
 
 /// The kind of a cause, and its sentence.
@@ -37,7 +40,7 @@ pub(super) fn explain(question: &Question, all: Vec<(String, WhyFacts)>, nodes: 
         sum.add(&node, facts);
     }
     sum.destinations = merged(sum.destinations);
-    sum.absent = nodes.iter().filter(|node| node.error.is_some()).map(|node| node.name.clone()).collect();
+    sum.absent = nodes.iter().find_map(|node| Some((node.name.clone(), node.error.clone()?)));
 
     let (cause, conclusion) = sum.conclusion(question);
     WhyResponse { steps: sum.steps(question), cause: cause.to_owned(), conclusion: format!("{conclusion}."), nodes }
@@ -83,7 +86,7 @@ fn largest(counts: &BTreeMap<String, u64>) -> Option<(&String, &u64)> {
 }
 
 fn records(count: u64) -> String {
-    format!("{count} record{}", if count == 1 { "" } else { "s" })
+    counted(count, "record")
 }
 
 fn outcomes(to: &WhyDestination) -> Vec<String> {
@@ -119,6 +122,19 @@ impl Sum {
         self.stored.received.max(self.stored.relayed)
     }
 
+    fn idle_ms(&self) -> Option<u64> {
+        self.arrivals.iter().map(|(_, arrival)| arrival.idle_ms).min()
+    }
+
+    /// Samples are not searched for, so only the state of their destinations is known.
+    fn has_samples(&self) -> bool {
+        self.arrivals.iter().any(|(_, arrival)| arrival.signal == Signal::Metrics.name())
+    }
+
+    fn has_only_samples(&self) -> bool {
+        self.has_samples() && self.arrivals.iter().all(|(_, arrival)| arrival.signal == Signal::Metrics.name())
+    }
+
     fn dropped(&self) -> BTreeMap<String, u64> {
         let mut dropped = BTreeMap::new();
         for (_, arrival) in &self.arrivals {
@@ -152,16 +168,17 @@ impl Sum {
         add("received", &mut self.arrivals.iter().map(received).chain(has_none.then(|| "nothing".to_owned())));
         add("dropped", &mut self.dropped().iter().map(|(rule, count)| format!("{} by `{rule}`", records(*count))));
 
-        if question.subject != Subject::Target {
+        if question.subject != Subject::Target && !self.has_only_samples() {
             let bound = if self.stored.is_cut { "at least " } else { "" };
             add("stored", &mut [format!("{bound}{} of this time range", records(self.stored_records()))].into_iter());
         }
         for to in &self.destinations {
+            let gets_samples = to.signal == Signal::Metrics.name() && self.has_samples();
             let text = match outcomes(to) {
-                _ if question.subject == Subject::Target && !to.error.is_empty() => format!("it fails: {}", to.error),
                 parts if !parts.is_empty() => parts.join(", "),
-                _ if question.subject == Subject::Target => "it accepts records".to_owned(),
-                _ => continue,
+                _ if !gets_samples => continue,
+                _ if to.error.is_empty() => "it accepts records".to_owned(),
+                _ => format!("it fails: {}", to.error),
             };
             add(&to.name, &mut [format!("{}: {text}", to.signal)].into_iter());
         }
@@ -170,10 +187,10 @@ impl Sum {
 
     fn conclusion(&self, question: &Question) -> Conclusion {
         self.fault_of_source()
-            .or_else(|| self.fault_of_destination(question))
+            .or_else(|| self.fault_of_destination())
             .or_else(|| self.rule())
             .or_else(|| self.nothing_arrived(question))
-            .unwrap_or_else(|| self.delivery(question))
+            .unwrap_or_else(|| self.delivery())
     }
 
     fn fault_of_source(&self) -> Option<Conclusion> {
@@ -188,13 +205,13 @@ impl Sum {
         Some(("not_read", format!("On {node}, {name} {state}; {remedy}")))
     }
 
-    fn fault_of_destination(&self, question: &Question) -> Option<Conclusion> {
+    fn fault_of_destination(&self) -> Option<Conclusion> {
         if let Some(WhyDestination { name, rejection, .. }) = self.destinations.iter().find(|to| to.rejected > 0) {
             let remedy = format!("fix that, and run `gateway wal quarantine replay {name} --all-nodes`");
             return Some(("rejected", format!("{name} has rejected records ({rejection}); {remedy}")));
         }
-        let has_samples = question.subject == Subject::Target && !self.arrivals.is_empty();
-        let is_blocked = |to: &&WhyDestination| !to.error.is_empty() && (to.waiting > 0 || has_samples);
+        let gets_samples = |to: &WhyDestination| to.signal == Signal::Metrics.name() && self.has_samples();
+        let is_blocked = |to: &&WhyDestination| !to.error.is_empty() && (to.waiting > 0 || gets_samples(to));
         let WhyDestination { name, error, .. } = self.destinations.iter().find(is_blocked)?;
         Some((
             "waiting",
@@ -208,7 +225,7 @@ impl Sum {
         match (largest(&dropped), held.max_by_key(|(_, (_, count))| **count)) {
             (dropped, Some((to, (rule, count)))) if dropped.is_none_or(|(_, dropped)| dropped < count) => {
                 let what = format!("The rule `{rule}` has held back {} from {to}", records(*count));
-                Some(("held_back", format!("{what}; `gateway release` sends them")))
+                Some(("held_back", format!("{what}; `gateway release` can send them")))
             }
             (Some((rule, count)), _) => {
                 let what = format!("The rule `{rule}` has dropped {} before they were stored", records(*count));
@@ -220,15 +237,14 @@ impl Sum {
 
     fn nothing_arrived(&self, question: &Question) -> Option<Conclusion> {
         let range_ms = telemetry::unix_ms().saturating_sub(question.from_ms);
-        let idle_ms = self.arrivals.iter().map(|(_, arrival)| arrival.idle_ms).min();
+        let idle_ms = self.idle_ms();
         if self.stored_records() > 0 || idle_ms.is_some_and(|idle_ms| idle_ms <= range_ms) {
             return None;
         }
 
         let Question { subject, name, .. } = question;
-        if !self.absent.is_empty() {
-            let nodes = self.absent[..self.absent.len().min(LINES_MAX)].join(", ");
-            return Some(("unknown", format!("No node has its records, but {nodes} did not respond; ask again later")));
+        if let Some((node, why)) = &self.absent {
+            return Some(("unknown", format!("Its records may be on {node}, which did not respond: {why}")));
         }
         if self.stored.is_cut || self.lacks_arrivals {
             return Some(("unknown", "No records were found, but not all could be counted; use a later start".into()));
@@ -266,7 +282,7 @@ impl Sum {
     }
 
     /// The records have arrived, and no fault or rule has kept them from a destination.
-    fn delivery(&self, question: &Question) -> Conclusion {
+    fn delivery(&self) -> Conclusion {
         let has_signal = |to: &&WhyDestination| self.arrivals.iter().any(|(_, it)| it.signal == to.signal);
         let got = Vec::from_iter(self.destinations.iter().filter(|to| has_signal(to) || !outcomes(to).is_empty()));
         if got.is_empty() {
@@ -277,8 +293,8 @@ impl Sum {
         let last = if backends.is_empty() { &got } else { &backends };
 
         if let Some((to, (rule, _))) = got.iter().find_map(|to| Some((&to.name, largest(&to.given_up)?))) {
-            let what = format!("{to} has dropped records by `{rule}`, and these may be among them");
-            return ("given_up", format!("{what}; `gateway problems` has the remedy"));
+            let what = format!("Records for {to} were dropped by `{rule}`, and these may be among them");
+            return ("given_up", format!("{what}; docs/alerts.md#datadropped explains each rule"));
         }
         if let Some(to) = last.iter().find(|to| to.sampled > 0) {
             let text =
@@ -287,23 +303,27 @@ impl Sum {
         }
         let takes_all = |signal: &str| last.iter().any(|to| to.signal == signal && to.unselected == 0);
         if let Some(to) = got.iter().find(|to| to.unselected > 0 && (to.is_gateway || !takes_all(&to.signal))) {
-            let text =
-                format!("The `where` of {} excludes {}; change it to send new ones", to.name, records(to.unselected));
-            return ("unselected", text);
+            let of_signal = last.iter().filter(|other| other.signal == to.signal).count();
+            let name = if of_signal > 1 && !to.is_gateway { "each destination" } else { &to.name };
+            let what = if name == to.name { records(to.unselected) } else { "some or all records".to_owned() };
+            return ("unselected", format!("The `where` of {name} excludes {what}; change it to send new ones"));
         }
         if let Some(to) = got.iter().find(|to| to.waiting > 0 && to.waiting >= to.sent) {
             return ("waiting", format!("The records are on their way to {}; ask again in a moment", to.name));
         }
 
-        let names = BTreeSet::from_iter(last.iter().filter(|to| to.unselected == 0).map(|to| to.name.as_str()));
-        let names = Vec::from_iter(names).join(" and ");
-        if self.stored_records() == 0 && question.subject != Subject::Target {
-            let what = format!("The records have passed {names}, and none with a time in this range is on the disk");
-            return ("unknown", format!("{what}; check their times, or set `storage.retain` to see their outcome"));
+        if self.stored_records() == 0 && !self.has_only_samples() {
+            let what = "Records have arrived, but none with a time in this range is on the disk";
+            return ("unknown", format!("{what}; use an earlier start, or keep delivered ones with `storage.retain`"));
         }
-        (
-            "sent",
-            format!("The records were sent to {names}; look for them there with their tenant, labels and own times"),
-        )
+        let names = BTreeSet::from_iter(last.iter().filter(|to| to.unselected == 0).map(|to| to.name.as_str()));
+        let sent = format!("The records were sent to {}", Vec::from_iter(names).join(", "));
+        if let Some(idle_ms) = self.idle_ms().filter(|idle_ms| *idle_ms >= IDLE_NOTED_MS && !self.has_only_samples()) {
+            let idle = age((idle_ms / 1_000) as f64);
+            let remedy =
+                "if there should be more, check the sender, and whether `gateway problems` lists it as refused";
+            return ("sent", format!("{sent}, but none has come for {idle}; {remedy}"));
+        }
+        ("sent", format!("{sent}; look for them there with their tenant, labels and own times"))
     }
 }

@@ -4,7 +4,7 @@
 //! may have records of other senders too. Only its newest [`REJECTED_ITEMS_MAX`] items are looked at. Samples are not
 //! tested against the rules of their destinations.
 
-use super::question::{Question, Subject, mentions};
+use super::question::{Question, Subject, has_label_value, mentions};
 use crate::api_error::ApiError;
 use crate::{App, blocking, problems};
 use api::{Problem, QuarantineItem, WhyArrival, WhyDestination, WhyFacts, WhyInput, WhyPod};
@@ -38,11 +38,10 @@ pub(super) async fn gather(app: &Arc<App>, question: Question) -> Result<WhyFact
     let app = app.clone();
     blocking(move || {
         let _permit = permit;
-        let trail = match search {
-            Some((frames, selection)) => releases.trail(&config, &selection, &frames, deadline),
-            None => Ok(Trail { destinations: destinations_of_metrics(&config), ..Trail::default() }),
-        };
-        let trail = trail.map_err(|why| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, why))?;
+        let trail = search.map(|(frames, selection)| releases.trail(&config, &selection, &frames, deadline));
+        let trail = trail.transpose().map_err(|why| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, why))?;
+        let mut trail = trail.unwrap_or_default();
+        trail.destinations.extend(destinations_of_metrics(&config));
         of_this_node(&app, &question, trail, &snapshot)
     })
     .await?
@@ -53,7 +52,7 @@ fn of_this_node(app: &App, question: &Question, trail: Trail, snapshot: &StatusS
     let mut facts = WhyFacts { knows_pods: parts.pods.has_source(), stored: trail.stored, ..WhyFacts::default() };
     let hosts_pod = add_pods(app, question, &mut facts);
     add_targets(app, question, &mut facts);
-    let names = add_arrivals(app, question, &mut facts);
+    let services = add_arrivals(app, question, &mut facts);
 
     let depends_on_probe = hosts_pod || question.subject == Subject::File;
     let all = parts.telemetry.problems().list().problems.into_iter();
@@ -62,7 +61,8 @@ fn of_this_node(app: &App, question: &Question, trail: Trail, snapshot: &StatusS
     let items = parts.wal.quarantine(REJECTED_ITEMS_MAX, None)?.items;
     let is_of_question = |item: &&QuarantineItem| match question.subject {
         Subject::Trace(_) => trail.frames.iter().any(|(signal, seq)| *seq == item.seq && signal.name() == item.signal),
-        _ => item.at_ms >= question.from_ms && names.iter().any(|name| mentions(&item.labels, name)),
+        _ if item.at_ms < question.from_ms => false,
+        _ => has_label_value(&item.labels, &question.name) || services.iter().any(|it| mentions(&item.labels, it)),
     };
     let rejected = Vec::from_iter(items.iter().filter(is_of_question));
 
@@ -94,7 +94,8 @@ fn destinations_of_metrics(config: &Config) -> Vec<WhyDestination> {
 
 fn add_status(to: &mut WhyDestination, status: &DestinationStatus) {
     let Some(ledger) = status.ledgers.iter().find(|ledger| ledger.signal.name() == to.signal) else { return };
-    let is_loss = |rule: &str| !DropRule::from_name(rule).is_some_and(DropRule::is_intended);
+    // Purged records have passed the cursor, and would otherwise look sent.
+    let is_loss = |rule: &str| DropRule::from_name(rule).is_none_or(|it| it == DropRule::Purged || !it.is_intended());
     to.given_up = ledger.dropped.clone();
     to.given_up.retain(|rule, records| *records > 0 && is_loss(rule));
 
@@ -145,6 +146,7 @@ fn add_targets(app: &App, question: &Question, facts: &mut WhyFacts) {
         if !question.is_of_target(&url, active.target.labels.get("pod")) || facts.inputs.len() == LISTED_MAX {
             continue;
         }
+        let samples = crate::summary::counted(last.samples.scraped.into(), "sample");
         let (state, remedy) = match (&last.skipped, &last.error, last.begun_ms) {
             (Some(why), ..) => (format!("is skipped: {why}"), "give the gateway more CPU time, memory or WAL space"),
             (_, Some(error), _) => (format!("fails: {error}"), "repair the target or its job"),
@@ -153,26 +155,26 @@ fn add_targets(app: &App, question: &Question, facts: &mut WhyFacts) {
                 ("responds without samples".to_owned(), "check its exporter and its path")
             }
             _ if last.samples.kept == 0 => {
-                (format!("has {} samples, and its job drops all", last.samples.scraped), "change its `metric_relabel`")
+                (format!("has {samples}, and its job drops all"), "change its `metric_relabel`")
             }
-            _ => (format!("has {} samples, of which its job keeps {}", last.samples.scraped, last.samples.kept), ""),
+            _ => (format!("has {samples}, of which its job keeps {}", last.samples.kept), ""),
         };
         facts.inputs.push(WhyInput { name: format!("{url} of {}", active.job), state, remedy: remedy.to_owned() });
     }
 }
 
-/// Returns the names by which a quarantined item may know the sender. Those of OTLP have only its service.
+/// Returns the sender's services as the labels of a quarantined item, which for OTLP has no others.
 fn add_arrivals(app: &App, question: &Question, facts: &mut WhyFacts) -> BTreeSet<String> {
     let (senders, now_ms) = (app.parts.telemetry.senders(), telemetry::unix_ms());
-    let mut names = BTreeSet::from([question.name.clone()]);
+    let mut services = BTreeSet::new();
     let mut arrivals = BTreeMap::<(String, Signal), WhyArrival>::new();
     senders.visit(|counts| {
         let sender = counts.sender();
         if !question.is_about(sender) {
             return;
         }
-        if !sender.service.is_empty() && names.len() < LISTED_MAX {
-            names.insert(format!("service.name={}", sender.service));
+        if !sender.service.is_empty() && services.len() < LISTED_MAX {
+            services.insert(format!("service.name={}", sender.service));
         }
 
         let (source, signal) = (sender.source.to_owned(), counts.signal);
@@ -188,7 +190,7 @@ fn add_arrivals(app: &App, question: &Question, facts: &mut WhyFacts) -> BTreeSe
 
     facts.arrivals = arrivals.into_values().collect();
     facts.lacks_arrivals = senders.was_full_since(question.from_ms);
-    names
+    services
 }
 
 fn is_relevant(problem: &Problem, question: &Question, depends_on_probe: bool) -> bool {
@@ -199,8 +201,15 @@ fn is_relevant(problem: &Problem, question: &Question, depends_on_probe: bool) -
             let directory = |path: &str| path.rsplit_once('/').map(|(directory, _)| directory.to_owned());
             directory(&problem.subject) == directory(&question.name)
         }
-        // The steps of the inputs say the same.
-        Some(Kind::TargetDown | Kind::ScrapesMissed) => false,
-        _ => [&problem.subject].into_iter().chain(&problem.examples).any(|it| mentions(it, &question.name)),
+        Some(
+            Kind::FileSkipped
+            | Kind::FileDamaged
+            | Kind::ContainerUnread
+            | Kind::ProbeDataLost
+            | Kind::SenderRefused
+            | Kind::SourceSilent
+            | Kind::MetricsIncomplete,
+        ) => [&problem.subject].into_iter().chain(&problem.examples).any(|it| question.is_named_in(it)),
+        _ => false,
     }
 }

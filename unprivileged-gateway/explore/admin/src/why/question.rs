@@ -78,6 +78,18 @@ impl Question {
         is_named && self.is_in_namespace(sender.namespace)
     }
 
+    /// Whether the subject of a problem names it.
+    pub(super) fn is_named_in(&self, subject: &str) -> bool {
+        let name = &self.name;
+        match self.subject {
+            // The second form is that of the directory of a pod's logs.
+            Subject::Pod => mentions(subject, name) || subject.contains(&format!("_{name}_")),
+            Subject::Service => mentions(subject, &format!("the service {name}")),
+            Subject::File | Subject::Target => mentions(subject, name),
+            Subject::Trace(_) => false,
+        }
+    }
+
     pub(super) fn is_of_target(&self, url: &str, pod: &str) -> bool {
         mentions(url, &self.name) || pod == self.name
     }
@@ -98,7 +110,31 @@ impl Question {
 
 /// Whether a text has a name, and not just a longer one that contains it.
 pub(super) fn mentions(text: &str, name: &str) -> bool {
-    let continues = |next: Option<char>| next.is_some_and(|next| next.is_alphanumeric() || next == '-');
+    let continues = |next: Option<char>| next.is_some_and(|next| next.is_alphanumeric() || "-_.".contains(next));
     text.match_indices(name)
         .any(|(at, _)| !continues(text[..at].chars().next_back()) && !continues(text[at + name.len()..].chars().next()))
+}
+
+/// Whether a label other than the namespace has this value, in a text such as `{app="cart"}` or `service.name=cart`.
+pub(super) fn has_label_value(labels: &str, value: &str) -> bool {
+    labels.match_indices(value).any(|(at, _)| {
+        let name = labels[..at].trim_end_matches('"').strip_suffix('=');
+        let next = labels[at + value.len()..].chars().next();
+        name.is_some_and(|name| !name.ends_with("namespace")) && matches!(next, None | Some('"' | ',' | ' '))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_label_must_have_the_whole_value() {
+        for labels in [r#"{app="cart", pod="a"}"#, "service.name=cart", r#"{a="b"} {job="cart"}"#] {
+            assert!(has_label_value(labels, "cart"), "{labels}");
+        }
+        for labels in [r#"{app="cart_api"}"#, "service.name=cart.v2", r#"{cart="a"}"#, r#"{namespace="cart"}"#] {
+            assert!(!has_label_value(labels, "cart"), "{labels}");
+        }
+    }
 }

@@ -102,7 +102,8 @@ pub(super) enum CliCommand {
     Problems(ProblemsArgs),
     /// Say what has become of the records of one pod, service, file, target or trace.
     ///
-    /// It prints one line for each step from the source to the destinations, and then the cause and the remedy.
+    /// It prints one line for each step from the source to the destinations, and then the cause and the remedy. The
+    /// exit code is 69 if a node has not responded.
     Why(QueryArgs<why::Why>),
     /// List the scrape targets of all nodes and their errors.
     Targets(TargetsArgs),
