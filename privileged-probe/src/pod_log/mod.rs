@@ -151,6 +151,7 @@ impl LogTailer {
     fn round(&mut self, sink: &impl LogSink, changes: &mut Changes, timers: &mut Timers) -> bool {
         let now = self.now();
         let intervals = sink.intervals();
+        self.files.previous_round_at = std::mem::replace(&mut timers.round_at, now.mono);
         self.files.apply_acks(sink);
         changes.needs_scan |= self.files.follow_request(sink, now);
         // These have the names from before a rename, so they must be applied before the scan.
@@ -429,6 +430,8 @@ struct Timers {
     written: LastRun,
     report: LastRun,
     vanished: LastRun,
+    /// When the last round began.
+    round_at: u64,
     /// The number of bytes that had been read at the last save.
     saved_at_bytes: u64,
 }

@@ -162,12 +162,13 @@ def test_a_release_continues_after_a_kill(bin_dir: Path, directory: Path, local:
     with releasing(bin_dir, directory, local) as (gateway, backend, _):
         gateway.stop()
         assert (gateway.directory / JOB).exists(), "the release has ended before the kill"
+        arrived_before = len(backend.entries)
 
         gateway.start().wait_ready()
         wait_equal("the released lines", lambda: len({entry.text for entry in backend.entries}), LINES, 180)
         wait_for("the end of the release", lambda: not (gateway.directory / JOB).exists())
-        # Delivery also repeats what was in flight.
-        assert len(backend.entries) < 1.25 * LINES
+        # Delivery also repeats what it had sent since it last saved its cursor.
+        assert len(backend.entries) - arrived_before < 1.25 * LINES
 
 
 def test_a_release_ends_when_its_destination_is_removed(bin_dir: Path, directory: Path, local: Store) -> None:

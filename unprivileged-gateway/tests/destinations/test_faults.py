@@ -205,5 +205,5 @@ def test_a_page_for_prometheus_survives_each_fault(bin_dir: Path, directory: Pat
 def test_every_kind_has_a_case(bin_dir: Path) -> None:
     schema = json.loads(output(bin_dir / "gateway", "config", "schema"))
     kinds = set(schema["$defs"]["Destinations"]["properties"])
-    # These three do not use the delivery loop, and have tests of their own.
-    expect_equal("the kinds", {case.kind for case in CASES} | {"archive", "edge", "prometheus"}, kinds)
+    # These have no backend that speaks HTTP. The tests of `kafka` are in ../brokers, and the others have their own too.
+    expect_equal("the kinds", {case.kind for case in CASES} | {"archive", "edge", "kafka", "prometheus"}, kinds)

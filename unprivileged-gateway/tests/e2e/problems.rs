@@ -216,6 +216,32 @@ async fn files_that_are_not_read_are_listed_until_they_are_mended() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
+async fn a_busy_file_that_is_truncated_while_the_probe_is_stalled_is_a_loss() {
+    if let Some(why) = missing() {
+        return skip("a truncated log file", &why);
+    }
+    let sink = sink().await;
+    let (setup, mut probe) = setups(&sink, "{ files: { app: {} } }");
+    let path = probe.dir.join("app/busy.log");
+    write_with_mode(&path, "first\n", 0o644);
+    probe.arguments.extend(["--files".into(), format!("app={}", path.display())]);
+    let mut file = fs::File::options().append(true).open(&path).unwrap();
+
+    block_in_place(|| {
+        let (probe, _gateway) = (probe.start(), setup.start());
+        eventually("lines arrive", TIMEOUT, || writeln!(file, "more").is_ok() && sink.recent().len() > 1);
+        probe.signal(nix::sys::signal::Signal::SIGSTOP);
+        // The file's last change that the probe has seen is then no longer recent.
+        std::thread::sleep(Duration::from_secs(3));
+        writeln!(file, "never read").unwrap();
+        file.set_len(0).unwrap();
+        probe.signal(nix::sys::signal::Signal::SIGCONT);
+        assert!(text(&wait_for_problem(&setup, "probe_data_lost", "busy.log"), "text").contains("truncated"));
+    });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn running_containers_are_compared_with_those_that_are_read() {
     if let Some(why) = missing() {
         return skip("counting containers", &why);

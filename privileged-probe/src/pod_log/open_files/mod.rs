@@ -134,6 +134,8 @@ pub(super) struct OpenFiles {
     unmatched: Vec<usize>,
     /// When [`vanished`] has last looked, in Unix seconds.
     last_look_s: Option<u64>,
+    /// When the round before the current one began, in monotonic milliseconds.
+    pub(super) previous_round_at: u64,
     /// The name that the probe's own pod has, if it runs in one.
     pub(super) own_pod: Vec<u8>,
     pub(super) refused: Counts,
@@ -181,6 +183,7 @@ impl OpenFiles {
             excluded: Vec::new(),
             unmatched: Vec::new(),
             last_look_s: None,
+            previous_round_at: 0,
             own_pod: Vec::new(),
             refused: Counts::new(),
             dropped: Counts::new(),
@@ -247,7 +250,7 @@ impl OpenFiles {
 
     fn poll(&mut self, inode: Inode, sink: &dyn LogSink, now: Now) {
         let Some(file) = self.open.get_mut(&inode) else { return };
-        let truncation = Self::truncation_of(file, now);
+        let truncation = Self::truncation_of(file, self.previous_round_at, now);
         match poll_change(file, now) {
             Ok(Change::Rewritten) => self.rewritten(inode, truncation, sink, now),
             Ok(Change::Modified) if file.stream.is_none() => _ = self.unresolved.entry(inode).or_insert(RETRY_AT_ONCE),

@@ -171,7 +171,9 @@ impl OpenFiles {
             Ok(Chunk::Lines(bytes) | Chunk::Rest(bytes)) => self.send_chunk(inode, bytes, false, sink),
             Ok(Chunk::Hole(len)) => *self.dropped.entry("hole").or_default() += len,
             Ok(Chunk::Nothing) => {}
-            Ok(Chunk::Rewritten) => self.rewritten(inode, Self::truncation_of(&self.open[&inode], now), sink, now),
+            Ok(Chunk::Rewritten) => {
+                self.rewritten(inode, Self::truncation_of(&self.open[&inode], self.previous_round_at, now), sink, now)
+            }
             // After a hang or an error, the next poll that succeeds schedules the file again.
             Err(e) if is_hang(&e) => return,
             Err(e) if e.kind() == ErrorKind::WouldBlock => _ = self.stalled.insert(inode),

@@ -38,10 +38,12 @@ impl OpenFiles {
     }
 
     /// Returns what is known of the end of a file, in case the next poll finds it truncated.
-    pub(super) fn truncation_of(file: &TailedFile, now: Now) -> Truncation {
+    pub(super) fn truncation_of(file: &TailedFile, previous_round_at: u64, now: Now) -> Truncation {
         // The clock of a file server may be behind ours.
         let since_poll_ms = if file.has_changed { now.mono.saturating_sub(file.changed_at) } else { u64::MAX };
-        let has_changed_lately = since_poll_ms.min(now.age_ms(file.modified)) < WRITTEN_LATELY_MS;
+        // A probe that was stalled cannot have seen the changes since its previous round.
+        let unwatched_ms = now.mono.saturating_sub(previous_round_at);
+        let has_changed_lately = since_poll_ms.min(now.age_ms(file.modified)) < WRITTEN_LATELY_MS + unwatched_ms;
         match file.unread() {
             0 if !has_changed_lately => Truncation::WhileIdle,
             unread => Truncation::WhileWritten(unread),

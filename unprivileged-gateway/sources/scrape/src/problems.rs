@@ -140,7 +140,7 @@ fn observe_target(active: &ActiveTarget, last: &LastScrape, pods: &PodIndex, obs
     }
 
     if let (None, Some(since_ms)) = (&last.error, last.samples.small_since_ms) {
-        let text = format!("it responds with {} samples, after at least {}", last.samples.scraped, last.samples.fewest);
+        let text = format!("its samples have fallen from {} or more to {}", last.samples.fewest, last.samples.scraped);
         let remedy = "Check its exporter, and what that reads.";
         let finding = Finding::new(Kind::SourceSilent, name(&active.target), text, remedy).caused_by(job);
         observed.add(finding.since(since_ms.max(0).cast_unsigned()).after(active.target.interval + RESTART));

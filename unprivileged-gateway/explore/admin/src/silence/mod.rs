@@ -1,6 +1,6 @@
 //! Lists the sources and services that have delivered steadily, still exist, and now deliver little or nothing.
 //!
-//! [`activity`] counts this node's records, and [`judge`] compares them with their past. Senders move between the
+//! [`mod@activity`] counts this node's records, and [`judge`] compares them with their past. Senders move between the
 //! members of a cluster, so the listeners are judged by the sum of all members, on the one whose name comes first.
 //!
 //! Limitation: the past is kept in memory, so a source that fails at a restart of that gateway is not listed.
