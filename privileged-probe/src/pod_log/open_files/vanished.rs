@@ -1,8 +1,8 @@
 //! Finds the followed files that have vanished. It reads what a rotation has made of them, or else records a loss.
 //!
 //! A followed file ([`crate::pod_log::followed`]) is *absent* if no open or closed file has its content. It has
-//! *vanished* if no file that is yet to be read can turn out to continue it. Nobody knows what was written to it after
-//! the last read, so that is a loss, although its size may be zero.
+//! *vanished* if no unread file can be its continuation either. What was written to it after the last read is unknown,
+//! so that counts as a loss, although its size may be zero.
 //!
 //! Limitations: a file that appears and vanishes before the probe has opened it is not noticed. Neither is text that is
 //! written to an idle file just before its truncation. The probe's own pod is not followed, because every roll-out

@@ -146,7 +146,7 @@ impl Senders {
         table.times_forgotten += 1;
     }
 
-    /// Whoever has copied names must forget them too when this changes.
+    /// Counts the calls of [`Senders::forget`]. A caller that has copied names must delete them when it changes.
     pub fn times_forgotten(&self) -> u64 {
         self.table.lock().times_forgotten
     }

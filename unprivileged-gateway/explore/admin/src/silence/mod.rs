@@ -61,6 +61,7 @@ impl Silence {
 pub(super) async fn watch(app: Arc<App>) {
     let mut forgotten = 0;
     loop {
+        // Rates are compared between samples, so their interval must be even, also while the gateway is idle.
         tokio::time::sleep_until(app.schedule.next_tick(SAMPLE_INTERVAL).into()).await;
         // The name of a service may be a secret that a stage now hides, or that was purged.
         if std::mem::replace(&mut forgotten, app.parts.telemetry.senders().times_forgotten()) != forgotten {

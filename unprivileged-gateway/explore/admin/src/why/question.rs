@@ -1,4 +1,4 @@
-//! Whose records are asked about.
+//! Validates the pod, service, file, target or trace of a request, and matches it with senders, labels and problems.
 
 use crate::api_error::ApiError;
 use api::parameters::WhyParameters;

@@ -47,6 +47,7 @@ fn known_problems(client: &Client, path: &str) -> Result<WithJson<ProblemsRespon
         if response.body.unheard.is_empty() || !response.body.list.is_empty() || Instant::now() >= deadline {
             return Ok(response);
         }
+        // The API has no request that waits for a node's first report.
         std::thread::sleep(RETRY_INTERVAL);
     }
 }

@@ -119,6 +119,7 @@ impl Consumer for Script {
         match self.messages.pop_front() {
             Some(message) => unstored.push(message),
             None if unstored.is_empty() => self.stop.cancel(),
+            // A real consumer without messages also waits until the timeout.
             None => std::thread::sleep(timeout),
         }
         Ok(())
